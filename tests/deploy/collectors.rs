@@ -288,3 +288,16 @@ fn deploy_warns_of_a_rule_that_no_export_can_match() {
     assert!(!warns(&["--on", "h1"]));
     assert!(warns(&["--dry-run"]));
 }
+
+#[test]
+#[ignore = "needs etcd"]
+fn failed_template_comes_with_the_missing_export() {
+    let cluster = super::undoing::pair();
+    super::sites::site(
+        &cluster,
+        "resources: {value: [{name: db, any: x}]}\n\
+         collect: [{kind: value, where: {name: db}, \
+         gather: {kind: file, name: f, path: /nowhere/f, content: '{{ exports[0].host }}'}}]",
+    );
+    cluster.deploy(&["--dry-run"]).exits(1).says("is undefined").says("add `export: true`");
+}

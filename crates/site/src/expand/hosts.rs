@@ -247,8 +247,9 @@ impl Reader<'_> {
         let is_in_all = |host: &String| groups.iter().all(|group| group.globs.matches(host));
         if !list.patterns.iter().any(is_in_all) {
             let found = Diagnostic::warning(span, "no host is in all of these groups");
-            self.sink
-                .add(found.with_help("to select the hosts of each, declare a group with them all"));
+            self.sink.add(found.with_help(
+                "to select the hosts of each, declare a group that lists all their hosts",
+            ));
         }
     }
 

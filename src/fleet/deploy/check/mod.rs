@@ -462,6 +462,14 @@ fn compare(
         checked.warnings = found.report(|one| !one.is_error()).1;
         checked.warnings += &warnings::of(&deploys[&id], &source.private, known);
         checked.warnings += &forgotten.warnings();
+
+        // A refusal shows no warnings, but a rule without exports may be why its template fails.
+        let idle_rules = warnings::idle_rules(&deploys[&id], known);
+        if checked.mistakes.is_empty() {
+            checked.warnings += &idle_rules;
+        } else {
+            checked.report += &idle_rules;
+        }
         if !emptied.is_empty() {
             checked.warnings += &format!(
                 "warning: the directory has no graph file for {}; such a host stops managing its \

@@ -35,7 +35,6 @@ pub(super) fn of(parts: &Parts, private: &BTreeSet<String>, known: &Known) -> St
         opened_files(parts, private),
         stored_secrets(parts, &unused, private),
         unknown_recipients(parts, &hosts),
-        Some(idle_rules(parts, &hosts, known)),
     ];
     let unused = unused.iter().map(|path| unused_graph(parts, path, known));
     graphs.chain(files).chain(unused).flatten().chain(unmatched).collect()
@@ -62,10 +61,11 @@ fn unused_entries(part: &Part, hosts: &[ThisHost]) -> Option<String> {
 }
 
 /// Warns about the rules that select none of the directory's exports, and none in the store.
-fn idle_rules(parts: &Parts, hosts: &[ThisHost], known: &Known) -> String {
+pub(super) fn idle_rules(parts: &Parts, known: &Known) -> String {
     if !parts.sites.values().all(is_predictable) {
         return String::new();
     }
+    let hosts = &selectors::all_hosts(known);
     let follows = |me: &&ThisHost| known.hosts.get(&me.host).is_none_or(KnownHost::follows);
     let (followers, foreign): (Vec<&ThisHost>, Vec<_>) = hosts.iter().partition(follows);
 

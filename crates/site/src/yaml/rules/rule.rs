@@ -449,7 +449,13 @@ impl<'a> Reader<'a> {
         let Some(entries) = expect::map(value, &lead, shape, self.sink) else { return };
         let find = |name: &str| entries.iter().find(|one| &*one.key.text == name);
         let (Some(kind), Some(name)) = (find("kind"), find("name")) else {
-            return self.say(value.span, "`gather` needs a `kind` and a `name`");
+            let (missing, example) = match find("kind") {
+                None => ("kind", "`kind: file`"),
+                Some(_) => ("name", "any name for the resource, such as `name: list`"),
+            };
+            let message = format!("{lead} has no `{missing}`");
+            let error = Diagnostic::error(value.span, message);
+            return self.sink.add(error.with_help(format!("add {example}")));
         };
         let text = |value: &Node, sink: &mut Findings| scalar::text("gather", value, sink);
         let (Some(kind_name), Some(name)) =
@@ -582,6 +588,14 @@ impl<'a> Reader<'a> {
             rule.span,
             format!("the rule must limit the paths of its `{}` resources; {advice}", kind.name()),
         );
+        if let Some(gather) = &rule.gather
+            && !gather.fields.contains_key(*place)
+            && gather.id.name().starts_with('/')
+        {
+            let path = gather.id.name();
+            self.sink
+                .advise(&format!("`name` is not enough here; add `{place}: {path}` to `gather`"));
+        }
     }
 
     /// Checks that `gone: remove` is allowed in this rule, and that each of the rule's kinds
