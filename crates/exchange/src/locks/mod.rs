@@ -17,7 +17,7 @@
 //! released it: from waiting for the locks that the key lists, or with an empty list from its
 //! failures.
 //!
-//! [`Table`] is the content of these keys, and the locker in `quorate_host` decides what one host writes.
+//! [`Table`] is the content of these keys. The locker in `quorate_host` decides what to write.
 
 mod standing;
 mod table;

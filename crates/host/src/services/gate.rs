@@ -252,7 +252,7 @@ impl Gate {
             return BTreeMap::new();
         }
         let all = self.backends.iter().chain(&self.retired);
-        // A guard may still keep an unhealthy backend, and whoever drains a whole host must learn that.
+        // A guard may still keep an unhealthy backend, and a drain of the host must report that.
         let matters = |check: &ResourceId| passage.service.is_none() || !is_unhealthy(host, check);
         all.filter(|(_, it)| passage.affects(it) && matters(&it.terms.check)).collect()
     }

@@ -62,8 +62,8 @@ pub(crate) const NO_LIMIT: Duration = Duration::from_hours(365 * 24);
 /// The next step for an engine that demands TLS.
 const WITHOUT_TLS: &str = "The engine seems to demand TLS, which this tool does not use. In \
     GitLab's CI, give the job the variables DOCKER_TLS_CERTDIR: \"\" and DOCKER_HOST: \
-    tcp://docker:2375. Elsewhere, forward the engine's socket with ssh -L, and point DOCKER_HOST at \
-    that socket";
+    tcp://docker:2375. Elsewhere, forward the engine's socket with ssh -L, and point DOCKER_HOST \
+    at that socket";
 
 /// Labels, sorted.
 pub type Labels = BTreeMap<String, String>;

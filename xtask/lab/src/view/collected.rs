@@ -13,8 +13,8 @@ use super::observation::plain;
 /// Prints what [`Collected::read`] expects. The arguments select the agent. The empty line shows
 /// that the command has started.
 pub(super) const QUESTIONS: &str = r#"echo
-timeout -s KILL 10 quorate collect explain --json "$@" && timeout -s KILL 10 quorate graph --json "$@"
-"#;
+timeout -s KILL 10 quorate collect explain --json "$@" &&
+timeout -s KILL 10 quorate graph --json "$@""#;
 
 /// How many exporting hosts get a label. With more, the picture has no arrow for each.
 const EXPORTERS_MAX: usize = 12;

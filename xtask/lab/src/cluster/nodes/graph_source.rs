@@ -1,7 +1,7 @@
 //! Lets the nodes of `cluster up` apply either a graph file of their own or deploys.
 //!
-//! `start.sh` chooses the source at each start of a node, by one rule: the graph file applies unless
-//! it is missing or empty. An agent whose file is untouched has nothing to lose, so it hands over to
+//! `start.sh` chooses the source at each start of a node: the graph file applies unless it is
+//! missing or empty. An agent whose file is untouched has nothing to lose, so it hands over to
 //! deploys while it runs. Every other change of the source needs a restart of the node.
 
 use std::io::Read as _;

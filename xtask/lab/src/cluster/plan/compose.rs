@@ -190,8 +190,8 @@ fn environment() -> String {
 fn render(preset: &Preset) -> anyhow::Result<String> {
     let (wanted, place) = (wanted(preset.nodes, preset.voters), &preset.place);
     let owner = Owner { place: String::new(), pid: 0, started: 0 };
-    // Docker's snap cannot start a container with `no-new-privileges`, and a file cannot ask for the
-    // engine. The nodes run as root without further capabilities, so setuid gives them nothing.
+    // Docker's snap cannot start a container with `no-new-privileges`, and a file suits all
+    // engines. The nodes run as root without further capabilities, so setuid gives them nothing.
     let common = Rc::new(Common {
         image: wanted.image.clone(),
         init: true,
