@@ -17,16 +17,19 @@ Examples:
 
 If a `svc` or `exec` resource has the same value in its key `lock` on several hosts, these hosts \
 restart the service one at a time. Each host releases the lock when its service is healthy again. \
-If the service stays broken or the host dies, the other hosts keep waiting.";
+If the service stays broken or the host dies, the healthy hosts keep waiting. A change that has \
+failed stays stopped for all other hosts, even if you remove or repair the failed host.";
 
 const LIST_HELP: &str = "\
 Examples:
   quorate lock list --json
 
 A lock is listed only while a host holds it or waits for it. In the JSON output, each entry of \
-`locks` has the keys `lock`, `holder`, `waiting` and `why`. The list `waiting` starts with the \
-host that is next. `why` explains why the holder keeps the lock or, if there is no holder, why the \
-next host waits.";
+`locks` has the keys `lock`, `holder`, `waiting`, `reason` and `why`. The list `waiting` starts \
+with the host that is next. `reason` is `turn` while the holder takes its turn, `out` while it is \
+in maintenance, offline or broken, and `stopped` if nobody holds the lock, but a change has \
+failed. `why` explains why the holder keeps the lock or, if there is no holder, why the next host \
+waits. `also_out` lists further holders that are out.";
 
 const RELEASE_HELP: &str = "\
 Examples:
@@ -34,7 +37,10 @@ Examples:
   quorate lock release web2
 
 If HOST holds a lock, this command passes the lock to the next host, even if the service on HOST \
-is still down. If a deploy has broken that service, run `quorate deploy rollback` instead.
+is still down. If a deploy has broken that service, run `quorate deploy rollback` instead. \
+For a host in maintenance, the release lasts until that maintenance ends.
+
+If a change has failed on HOST, the command lets all other hosts try it. HOST may have been removed.
 
 A host may also be waiting because no other host currently provides the service, or because the \
 same change has failed on another host. This command then lets the waiting host restart once \
@@ -67,7 +73,7 @@ enum Verb {
     /// Release the locks of a host that does not recover, or let a waiting host restart
     #[command(after_help = format!("{RELEASE_HELP}\n\n{EXIT_CODES}"))]
     Release {
-        /// The host that holds the locks or waits for them
+        /// The host that holds the locks, waits for them, or has stopped a change
         host: String,
         #[arg(shared = Flag::Json)]
         json: bool,
@@ -103,6 +109,13 @@ fn list(connection: &Connection, json: bool) -> Result<String, CommandError> {
     for row in locks {
         if let (Some(host), Some(why)) = (row.holder.as_ref().or(row.waiting.first()), &row.why) {
             reasons.push(format!("{:8}  {}\n", shown(host), shown_up_to(why, REASON_MAX)));
+        }
+        for host in &row.also_out {
+            reasons.push(format!(
+                "{:8}  is out, and holds `{}` too\n",
+                shown(host),
+                shown(&row.lock)
+            ));
         }
         let waiting = if row.waiting.is_empty() { "-".to_owned() } else { row.waiting.join(" ") };
         rows.push([shown(&row.lock), row.holder.unwrap_or_else(|| "-".to_owned()), waiting]);

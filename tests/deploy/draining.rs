@@ -250,7 +250,7 @@ fn last_backend_waits_until_an_operator_lets_it_restart() {
     cluster.write("site.yaml", &site.replace("content: one", "content: two"));
     cluster.deploy(&["--wait", "0"]);
     let reason =
-        explains(&cluster, "h2", WaitCause::Lock, "no other host with the lock `web` serves");
+        explains(&cluster, "h2", WaitCause::Lock, "no other host with the lock `web` is healthy");
     assert!(reason.to_string().contains("quorate lock release h2"), "{reason}");
     assert_eq!(cluster.file("h2", "conf").unwrap(), "one");
 
@@ -270,11 +270,8 @@ fn renamed_export_stays_until_its_service_restarts() {
     cluster.write("site.yaml", &renamed.replace("content: one", "content: two"));
     cluster.deploy(&["--wait", "0"]);
     h2_shows(&cluster, "status", "which h3 holds");
-
-    break_service(&cluster, "h2");
-    loads(&cluster, "");
-    put(&cluster, "h2", "ok", "");
     loads(&cluster, "h2;");
+
     on(&cluster, "h3", &["resume"]).exits(0);
     loads(&cluster, "h2:81;h3:81;");
 }

@@ -121,7 +121,10 @@ fn broken_holder_blocks_no_repair_and_can_be_released() {
     prints(&cluster, "h1", "lock list", "exec[restart] has not recovered");
     let mut listed = run(&cluster, "h1", "lock list --json").exits(0).json();
     listed["locks"][0].as_object_mut().unwrap().remove("why").unwrap();
-    assert_eq!(listed["locks"], json!([{"lock": "web", "holder": "h2", "waiting": ["h3"]}]));
+    assert_eq!(
+        listed["locks"],
+        json!([{"lock": "web", "holder": "h2", "waiting": ["h3"], "reason": "out"}])
+    );
 
     fs::remove_file(cluster.path("h3", "motd")).unwrap();
     cluster.gets("h3", "motd", "hello");
@@ -194,7 +197,7 @@ fn step_that_only_waits_for_its_turn_is_not_rolled_back() {
 
 #[test]
 #[ignore = "needs etcd"]
-fn change_is_tried_on_one_sick_host_until_it_is_released() {
+fn change_is_tried_on_one_unhealthy_host_until_released() {
     let cluster = farm();
     for host in HOSTS {
         fs::remove_file(cluster.path(host, "up")).unwrap();
@@ -229,6 +232,75 @@ fn stored_record_and_standing_still_hold_a_change_back() {
     cluster.start(&["h3"]);
     shows(&cluster, "h3", "this change has failed on h9");
     assert_eq!(cluster.file("h3", "conf").unwrap(), "1");
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn stored_turn_of_a_removed_host_holds_its_change_back() {
+    let cluster = farm();
+    let standing = include_bytes!("../compat/standing-1-removed.json").to_vec();
+    let entry = ("/quorate/1/s/h9/services".to_owned(), standing);
+    cluster.with_store(|store| async move { put(&store, vec![entry]).await });
+
+    site(&cluster, &SITE.replace("'1'", "'2'"));
+    cluster.deploy(&["--on", "h3", "--wait", "0"]);
+    shows(&cluster, "h3", "this change may have broken h9");
+    assert_eq!(cluster.file("h3", "conf").unwrap(), "1");
+}
+
+/// A release has broken h2, and the other hosts wait with it.
+fn stopped_farm() -> Cluster {
+    let cluster = farm();
+    site(&cluster, &SITE.replace("'1'", "'2'"));
+    cluster.deploy(&["--on", "h2"]).exits(6);
+    cluster.deploy(&["--wait", "0"]);
+    shows(&cluster, "h3", "which h2 holds");
+    cluster
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn stop_outlasts_its_host_until_one_release() {
+    let mut cluster = stopped_farm();
+    cluster.stop("h2");
+    run(&cluster, "h1", "host remove h2 --yes").exits(0);
+    for host in ["h1", "h3"] {
+        shows(&cluster, host, "this change has failed on h2");
+        assert_eq!(cluster.file(host, "conf").unwrap(), "1");
+    }
+    prints(&cluster, "h1", "lock list --json", "stopped");
+    run(&cluster, "h3", "status").exits(1).says("`quorate lock release h2`");
+
+    run(&cluster, "h1", "lock release h2").exits(0).says("may try the changes");
+    let has_it = |host| cluster.file(host, "conf").is_some_and(|text| text == "2");
+    support::wait_for("the next turn", || (has_it("h1") || has_it("h3")).then_some(()));
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn repair_by_hand_frees_the_lock_but_not_the_change() {
+    let cluster = stopped_farm();
+    run(&cluster, "h2", "pause 1h").exits(0);
+    fs::write(cluster.path("h2", "conf"), "1").unwrap();
+    recover(&cluster, "h2");
+    shows(&cluster, "h3", "this change has failed on h2");
+
+    site(&cluster, &SITE.replace("'1'", "'3'").replace("rm -f HOME/up; ", ""));
+    cluster.deploy(&["--on", "h3", "--wait", "0"]);
+    cluster.gets("h3", "restarts", "3");
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn release_of_a_host_in_maintenance_lasts_until_its_end() {
+    let cluster = farm();
+    run(&cluster, "h2", "pause 1h --drain").exits(0);
+    shows(&cluster, "h2", "holds the lock `web`");
+    run(&cluster, "h1", "lock release h2").exits(0);
+    drift(&cluster, "h3");
+    cluster.gets("h3", "restarts", "1");
+    recover(&cluster, "h3");
+    all_locks_are_released(&cluster);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 //!
 //! `QUORATE_SEEDS=N` tries N seeds, and `QUORATE_SEED=N` repeats one.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 
 use dice::Dice;
@@ -13,13 +13,17 @@ use quorate::store::follow::FollowEvent;
 use quorate::store::{
     Batch, Change, Committed, Compare, Entry, LeaseId, Op, Snapshot, StoreError, Txn,
 };
-use quorate_host::services::{Demand, LockEvent, Locker};
+use quorate_host::services::{Demand, LockEvent, LockWish, Locker};
 
 use super::asked;
 
 const SEEDS: u64 = 1_000;
 const STEPS: usize = 250;
 const LOCK_SETS: [&[&str]; 5] = [&["a"], &["a"], &["b"], &["a", "b"], &["b", "c"]];
+
+fn turn_under(locks: &Names) -> LockWish {
+    LockWish { locks: locks.clone(), is_turn: true, ..LockWish::default() }
+}
 
 fn names(locks: &[&str]) -> Names {
     locks.iter().map(|lock| (*lock).to_owned()).collect()
@@ -134,7 +138,7 @@ impl World {
             self.restarts += 1;
         }
         let demand = Demand {
-            wanted: if host.wants_restart { vec![host.locks.clone()] } else { Vec::new() },
+            wanted: if host.wants_restart { vec![turn_under(&host.locks)] } else { Vec::new() },
             keeps: host.down_under.clone(),
             ..Demand::default()
         };
@@ -288,7 +292,11 @@ impl World {
         let table = Table::new(&self.snapshot());
         let mut blamed = Vec::new();
         for (at, host) in self.hosts.iter().enumerate().filter(|(_, host)| host.wants_restart) {
-            let Some(wait) = host.locker.as_ref().and_then(|own| own.wait_for(&host.locks)) else {
+            let Some(wait) = host
+                .locker
+                .as_ref()
+                .and_then(|own| own.wait_for(&turn_under(&host.locks), &BTreeSet::new()))
+            else {
                 continue;
             };
             let is_true = match &wait {
@@ -380,12 +388,15 @@ fn holder_gets_a_new_lock_before_those_who_wait_for_it() {
 
 #[test]
 fn stored_record_is_written_and_read_as_before() {
-    let sample = include_str!("../compat/lock-record-1.json").trim_end();
+    let sample = include_str!("../compat/lock-record-1-out.json").trim_end();
     let mut world = World::new(0, &[&["web", "db"]]);
     world.ask(0);
     let entry = &world.entries["/quorate/1/s/h0/lock"];
     assert_eq!((&entry.value[..], entry.lease), (sample.as_bytes(), None));
     assert_eq!(Claim::decode(entry).locks, names(&["db", "web"]));
+
+    let value = include_bytes!("../compat/lock-record-1.json").to_vec();
+    assert_eq!(Claim::decode(&Entry { value, ..entry.clone() }).running(), names(&["db", "web"]));
 }
 
 #[test]
@@ -395,8 +406,13 @@ fn newer_or_damaged_record_still_locks() {
         let put = Op::Put { key: "/quorate/1/s/h9/lock".into(), value: value.into(), lease: None };
         world.commit(Txn { when: Vec::new(), then: vec![put] });
         world.ask(0);
-        let wait =
-            world.hosts[0].locker.as_ref().unwrap().wait_for(&names(&["a"])).unwrap().to_string();
+        let wait = world.hosts[0]
+            .locker
+            .as_ref()
+            .unwrap()
+            .wait_for(&turn_under(&names(&["a"])), &BTreeSet::new())
+            .unwrap()
+            .to_string();
         assert!(wait.contains("which h9 holds"), "{wait}");
     }
 }

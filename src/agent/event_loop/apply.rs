@@ -133,7 +133,7 @@ impl Agent {
         self.executor.engine.place_rules(run.rules);
         if self.executor.running.generation > 0 && Arc::ptr_eq(&run.graph, self.base_graph()) {
             if run.only_collected.is_none() {
-                self.executor.services.declare_graph(&self.executor.running.graph);
+                self.declare_services(&self.executor.running.graph.clone());
             }
             if self.executor.engine.has_new_rules() {
                 self.feed(Event::Due).await;

@@ -87,8 +87,13 @@ impl Holdup {
 
     /// The holdups whose reasons can have [`WaitReason::needs_operator`]. While one of them is
     /// active, its reasons are built after each event.
-    const MAY_NEED_OPERATOR: [Holdup; 4] =
-        [Holdup::Lockout, Holdup::UnavailableDeploy, Holdup::DiskSync, Holdup::OtherDeploy];
+    const MAY_NEED_OPERATOR: [Holdup; 5] = [
+        Holdup::Lockout,
+        Holdup::Turn,
+        Holdup::UnavailableDeploy,
+        Holdup::DiskSync,
+        Holdup::OtherDeploy,
+    ];
 
     fn delay(self) -> Delay {
         match self {

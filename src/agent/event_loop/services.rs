@@ -1,5 +1,6 @@
 //! Tells the [`HostServices`] what happens on this host, and carries out their effects.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
@@ -10,12 +11,13 @@ use super::Agent;
 use super::surroundings::AgentSurroundings;
 use crate::agent::desired::Run;
 use crate::agent::drain::Drain;
-use quorate_base::events::{Action, Event, Kind, journal};
-use quorate_base::ident::HostName;
+use quorate_base::events::{Action, Cause, Event, Kind, journal};
+use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::state_file::{self, Survives};
 use quorate_exchange::gate::backends;
 use quorate_exchange::questions::{DrainQuery, DrainState};
 use quorate_host::services::{DrainReport, HostServices, ServiceEffect, Subject};
+use quorate_resources::graph::Graph;
 
 /// The records of the services. Exists only while the host has any.
 const FILE: &str = "services.json";
@@ -24,9 +26,14 @@ const REBOOT_SILENCE_LIMIT: Duration = Duration::from_secs(15);
 /// How long a drained host waits for a reboot that does not come.
 const SHUTDOWN_LIMIT: Duration = Duration::from_secs(600);
 
-pub(in crate::agent) fn recall_services(host: &HostName, state_dir: &Path) -> HostServices {
+pub(in crate::agent) fn recall_services(
+    host: &HostName,
+    state_dir: &Path,
+    interrupted: &BTreeSet<ResourceId>,
+) -> HostServices {
     let saved = std::fs::read(state_dir.join(FILE)).unwrap_or_default();
-    HostServices::recall(host.clone(), &saved)
+    let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
+    HostServices::recall(host.clone(), &saved, boot.trim(), interrupted)
 }
 
 /// Connects the drains with the collecting hosts, and with the commands that follow them.
@@ -61,6 +68,14 @@ impl Agent {
             let (all, others) = backends::declared(program, &self.desired.inputs().me, &run.graph);
             services.declare_exports(all, others);
         }
+    }
+
+    /// Finds the services of a graph that is about to run.
+    pub(super) fn declare_services(&mut self, graph: &Graph) {
+        // A new agent cannot tell whether the site has changed since the last one.
+        let is_new_site =
+            matches!(self.executor.causes.input, Cause::Deploy | Cause::Edit | Cause::Start);
+        self.executor.services.declare_graph(graph, is_new_site);
     }
 
     pub(super) async fn review_services(&mut self) {

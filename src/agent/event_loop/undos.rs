@@ -128,7 +128,7 @@ impl Agent {
                     let graph = self.take_arrangement(arrangement);
                     if is_new_graph || graph != self.executor.running.graph {
                         self.executor.pass_on_refreshes(&graph);
-                        self.executor.services.declare_graph(&graph);
+                        self.declare_services(&graph);
                         self.start_graph(graph).await;
                     }
                 }
@@ -206,7 +206,7 @@ impl Agent {
         if !has_same_ids {
             self.executor.pass_on_refreshes(&graph);
         }
-        self.executor.services.declare_graph(&graph);
+        self.declare_services(&graph);
         self.start_graph(graph).await;
     }
 

@@ -243,12 +243,13 @@ impl Executor {
         let converged_after = settings.converged.map(|converged| converged.after);
         let mut engine = Engine::new(Options { converged_after });
         let notes = Notes::default();
+        let mut interrupted = BTreeSet::new();
         if !settings.noop {
-            pending_refreshes::inherit(&mut engine, &notes, &surroundings.state_dir);
+            interrupted = pending_refreshes::inherit(&mut engine, &notes, &surroundings.state_dir);
         }
         Executor {
             engine,
-            services: recall_services(&surroundings.host, &surroundings.state_dir),
+            services: recall_services(&surroundings.host, &surroundings.state_dir, &interrupted),
             brake: Brake::default(),
             running: RunningGraph::default(),
             watches,

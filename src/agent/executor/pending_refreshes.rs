@@ -1,7 +1,7 @@
 //! Keeps the saved [`Refreshes`] in step with the engine, so that the next agent can deliver them.
 //!
 //! If the agent crashes during a reload that a rule has triggered, the next agent reports the lost
-//! reload, but does not repeat it.
+//! reload, but does not repeat it. Only a turn repeats its restart.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -18,18 +18,24 @@ use quorate_resources::graph::Graph;
 use quorate_resources::kind::{GraphView, Notes, Outcome, Refreshes};
 
 /// Gives the engine the refreshes that the last agent owed, and reports those that it had begun.
-pub(super) fn inherit(engine: &mut Engine, notes: &Notes, state_dir: &Path) {
+/// Returns their resources.
+pub(super) fn inherit(
+    engine: &mut Engine,
+    notes: &Notes,
+    state_dir: &Path,
+) -> BTreeSet<ResourceId> {
     let (refreshes, interrupted) = Refreshes::read(state_dir);
-    for id in interrupted {
+    for id in &interrupted {
         let text = format!(
             "{id}: its refresh was interrupted, and is not repeated, because it may have been a \
              reboot; check its result"
         );
         tracing::warn!("{text}");
-        journal::record(Event::new(Kind::Resource, Action::Abandoned, &id, text));
+        journal::record(Event::new(Kind::Resource, Action::Abandoned, id, text));
     }
     engine.inherit_refreshes(refreshes.pairs());
     notes.set_refreshes(Arc::new(refreshes));
+    interrupted
 }
 
 impl Executor {

@@ -273,6 +273,10 @@ impl SiteRequests {
 
         let text = match release {
             LockRelease::Holder(names) => format!("released {} of {host}", locks::mention(&names)),
+            LockRelease::Stop(names) => format!(
+                "the hosts with {} may try the changes that have failed on {host}",
+                locks::mention(&names)
+            ),
             LockRelease::Waiting(names) => {
                 format!("{host} may take one turn under {}", locks::mention(&names))
             }
@@ -319,7 +323,8 @@ impl SiteRequests {
     /// Removes the convergence record, the facts and the locks of a decommissioned host.
     async fn forget(&self, host: &HostName) -> Result<(), StoreError> {
         let records = [keys::convergence(host), facts::key(host)].into_iter();
-        let then = records.chain(locks::host_keys(host)).map(|key| Op::Delete { key }).collect();
+        let mut then = Table::new(&self.store.range(&locks::prefix()).await?).removal(host);
+        then.extend(records.map(|key| Op::Delete { key }));
         self.store.txn(Txn { when: Vec::new(), then }).await.map(drop)
     }
 

@@ -12,12 +12,18 @@
 //! no earlier place, and no holder. Of two hosts, the one with the later place therefore sees one
 //! key of the other until that one has finished, however old its view is. No clock is involved.
 //!
+//! A holder that is *out* runs no turn. Its record says so, and a host whose place asks for a fix
+//! need not wait for it. A host also passes the earlier places that such a holder blocks. Its
+//! transaction then compares the holder's record, so the passed hosts cannot be free before they
+//! see the new holder. Older agents know none of this, and wait for every holder.
+//!
 //! Two further keys are for the turns. `s/HOST/services` has the [`HostStanding`], which a
 //! host writes no later than it releases a lock. `s/HOST/lock-pass` tells it that an operator has
 //! released it: from waiting for the locks that the key lists, or with an empty list from its
 //! failures.
 //!
-//! [`Table`] is the content of these keys. The locker in `quorate_host` decides what to write.
+//! [`Table`] is the content of these keys, and the locker in `quorate_host` decides what one host
+//! writes.
 
 mod standing;
 mod table;
@@ -26,6 +32,6 @@ pub use self::standing::{
     FailedChange, HostStanding, ServiceChange, ServiceStanding, encode_standing,
 };
 pub use self::table::{
-    Claim, LockRelease, LockRow, Names, Table, Wait, encode, held_key, host_keys, mention,
-    offline_advice, pass_key, prefix, standing_key, waiting_key,
+    Claim, LockReason, LockRelease, LockRow, Names, Table, Wait, encode_held, encode_place,
+    held_key, mention, offline_advice, pass_key, prefix, standing_key, waiting_key,
 };

@@ -1,4 +1,4 @@
-//! What a host tells the other hosts of its locks: whether it serves, and how its changes went.
+//! What a host tells the other hosts of its locks: whether it is healthy, and how its changes went.
 
 use std::collections::BTreeSet;
 
@@ -17,18 +17,35 @@ const DEPLOYS_MAX: usize = 16;
 pub struct ServiceChange {
     /// Covers the definitions without their secrets, because all hosts can read it.
     pub digest: String,
+    /// The digest without the name of the host, if the definitions have that name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub neutral_digest: Option<String>,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub deploys: BTreeSet<u64>,
 }
 
 impl ServiceChange {
+    pub fn has_same_definitions(&self, other: &ServiceChange) -> bool {
+        self.digest == other.digest
+            || (self.neutral_digest.is_some() && self.neutral_digest == other.neutral_digest)
+    }
+
     pub fn is_same(&self, other: &ServiceChange) -> bool {
-        self.digest == other.digest || !self.deploys.is_disjoint(&other.deploys)
+        self.has_same_definitions(other) || !self.deploys.is_disjoint(&other.deploys)
+    }
+
+    /// Whether a deploy after all those of `other` has brought or kept this change.
+    pub fn is_newer_than(&self, other: &ServiceChange) -> bool {
+        self.deploys.last() > other.deploys.last()
     }
 
     pub fn add_deploy(&mut self, id: u64) {
-        if self.deploys.len() >= DEPLOYS_MAX && !self.deploys.contains(&id) {
-            self.deploys.pop_first();
+        // The first deploy stays, because the record of a removed host learns of no later ones.
+        if self.deploys.len() >= DEPLOYS_MAX
+            && !self.deploys.contains(&id)
+            && let Some(second) = self.deploys.iter().nth(1).copied()
+        {
+            self.deploys.remove(&second);
         }
         self.deploys.insert(id);
     }
@@ -38,8 +55,9 @@ impl ServiceChange {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailedChange {
     pub change: ServiceChange,
-    /// Whether the host had served until then.
-    pub was_serving: bool,
+    /// Whether the host was healthy until then, or broken by an earlier change.
+    #[serde(rename = "was_serving")]
+    pub was_healthy: bool,
 }
 
 /// One service of a host.
@@ -47,14 +65,35 @@ pub struct FailedChange {
 #[serde(default)]
 pub struct ServiceStanding {
     pub lock: String,
-    pub serves: bool,
+    #[serde(rename = "serves")]
+    pub is_healthy: bool,
     /// Whether the host keeps the lock, because its last turn has failed.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub keeps_lock: bool,
     /// Whether a rule keeps the host from queueing for the lock.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_blocked: bool,
     /// The last change with which the service has worked.
     pub passed: Option<ServiceChange>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub failures: Vec<FailedChange>,
+    /// The change that the host has taken, and that has neither passed nor failed. Outside a
+    /// running turn, it holds the others back as a failure does.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub trying: Option<FailedChange>,
+    /// An `exec` with only a lock. No other host can rely on it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_command: bool,
+    /// The host no longer has the service, so only the changes that it has stopped count.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_lost: bool,
+}
+
+impl ServiceStanding {
+    /// The changes that this record can hold back.
+    pub fn stops(&self) -> impl Iterator<Item = &FailedChange> {
+        self.failures.iter().chain(&self.trying)
+    }
 }
 
 /// The services of a host that have a lock.

@@ -5,9 +5,9 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::standing::{self, HostStanding};
+use super::standing::{self, HostStanding, ServiceStanding};
 use crate::exchange::records::keys::{self, Key};
-use quorate_base::ident::{HostName, listed, shown};
+use quorate_base::ident::{HostName, Lenient, listed, shown};
 use quorate_base::store::{Change, Compare, Entry, LeaseId, Op, Snapshot, Txn};
 
 /// The format version of a record. Later versions must keep the meaning of `locks`.
@@ -57,11 +57,6 @@ pub fn standing_key(host: &HostName) -> String {
     keys::presence(host) + STANDING_SUFFIX
 }
 
-/// All keys of a host.
-pub fn host_keys(host: &HostName) -> [String; 4] {
-    [held_key(host), waiting_key(host), pass_key(host), standing_key(host)]
-}
-
 fn host_of(key: &str, suffix: &str) -> Option<HostName> {
     match keys::parse(key.strip_suffix(suffix)?)? {
         Key::Presence(host) => Some(host),
@@ -69,37 +64,61 @@ fn host_of(key: &str, suffix: &str) -> Option<HostName> {
     }
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 struct Record {
     v: u32,
     locks: Names,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    out: Option<Names>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_fix: bool,
 }
 
-pub fn encode(locks: &Names) -> Vec<u8> {
-    let record = Record { v: VERSION, locks: locks.clone() };
+fn encode(locks: &Names, rest: Record) -> Vec<u8> {
+    let record = Record { v: VERSION, locks: locks.clone(), ..rest };
     serde_json::to_vec(&record).expect("a record has only text keys, so encoding cannot fail")
 }
 
+pub fn encode_held(locks: &Names, out: &Names) -> Vec<u8> {
+    encode(locks, Record { out: Some(out.clone()), ..Record::default() })
+}
+
+pub fn encode_place(locks: &Names, is_fix: bool) -> Vec<u8> {
+    encode(locks, Record { is_fix, ..Record::default() })
+}
+
 /// The locks that a host holds, or those that it waits for.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Claim {
     pub locks: Names,
+    /// The held locks under which the host is out. An older agent does not say.
+    pub out: Option<Names>,
+    /// Whether the waiting host need not wait for those that are out.
+    pub is_fix: bool,
     pub revision: i64,
     pub lease: Option<LeaseId>,
 }
 
 impl Claim {
     pub fn decode(entry: &Entry) -> Claim {
-        let locks = match serde_json::from_slice::<Record>(&entry.value) {
-            Ok(record) => record.locks,
-            Err(_) => Names::from([ANY.to_owned()]),
-        };
-        Claim { locks, revision: entry.revision, lease: entry.lease }
+        let unreadable = |_| Record { locks: Names::from([ANY.to_owned()]), ..Record::default() };
+        let Record { locks, out, is_fix, .. } =
+            serde_json::from_slice(&entry.value).unwrap_or_else(unreadable);
+        Claim { locks, out, is_fix, revision: entry.revision, lease: entry.lease }
+    }
+
+    /// The held locks under which the host may take a turn.
+    pub fn running(&self) -> Names {
+        self.out.as_ref().map_or_else(|| self.locks.clone(), |out| &self.locks - out)
+    }
+
+    fn covers(&self, lock: &str) -> bool {
+        self.locks.contains(lock) || self.locks.contains(ANY)
     }
 
     /// The first of these locks that the claim covers.
     fn shared<'n>(&self, locks: &'n Names) -> Option<&'n String> {
-        locks.iter().find(|lock| self.locks.contains(*lock) || self.locks.contains(ANY))
+        locks.iter().find(|lock| self.covers(lock))
     }
 }
 
@@ -132,6 +151,18 @@ impl fmt::Display for Wait {
     }
 }
 
+/// Why a lock holds hosts back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum LockReason {
+    /// The holder takes its turn.
+    Turn,
+    /// The holder is in maintenance, reboots, is offline, or has not recovered from its turn.
+    Out,
+    /// Nobody holds the lock, but the change of the waiting hosts has failed elsewhere.
+    Stopped,
+}
+
 /// One line of `quorate lock list`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockRow {
@@ -143,6 +174,11 @@ pub struct LockRow {
     /// say.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<Lenient<LockReason>>,
+    /// Further hosts that hold the lock, because they are out.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub also_out: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -156,6 +192,8 @@ pub struct StoredStanding {
 pub enum LockRelease {
     /// Takes these locks away, and lets the others ignore the host's failures.
     Holder(Names),
+    /// Lets the others take the changes that have failed on the host under these locks.
+    Stop(Names),
     /// Lets the host take one turn under these locks, although a rule holds it back.
     Waiting(Names),
 }
@@ -210,18 +248,67 @@ impl Table {
         }
     }
 
-    /// Another host that holds one of these locks.
-    pub fn holder(&self, host: &HostName, locks: &Names) -> Option<Wait> {
+    fn services_of(&self, host: &HostName) -> impl Iterator<Item = &ServiceStanding> {
+        self.standings.get(host).into_iter().flat_map(|stored| &stored.services)
+    }
+
+    /// Whether a holder of this lock runs no turn under it.
+    pub fn is_out(&self, holder: &HostName, lock: &str, offline: &BTreeSet<HostName>) -> bool {
+        offline.contains(holder)
+            || match self.held.get(holder).and_then(|claim| claim.out.as_ref()) {
+                Some(out) => out.contains(lock),
+                None => self.services_of(holder).any(|own| own.lock == lock && own.keeps_lock),
+            }
+    }
+
+    /// Another host that holds one of these locks. A host that waits for a fix names the `offline`
+    /// holders, and those that are out do not count.
+    pub fn holder(
+        &self,
+        host: &HostName,
+        locks: &Names,
+        offline: Option<&BTreeSet<HostName>>,
+    ) -> Option<Wait> {
         let mut others = self.held.iter().filter(|(holder, _)| *holder != host);
         others.find_map(|(holder, claim)| {
-            Some(Wait::Held { lock: claim.shared(locks)?.clone(), holder: holder.clone() })
+            let counts = |lock: &&String| offline.is_none_or(|all| !self.is_out(holder, lock, all));
+            let lock = locks.iter().filter(|lock| claim.covers(lock)).find(counts)?;
+            Some(Wait::Held { lock: lock.clone(), holder: holder.clone() })
         })
     }
 
     /// The locks for which a rule keeps a host from queueing.
     fn blocked(&self, host: &HostName) -> Names {
-        let services = self.standings.get(host).into_iter().flat_map(|stored| &stored.services);
-        services.filter(|service| service.is_blocked).map(|own| own.lock.clone()).collect()
+        self.services_of(host).filter(|own| own.is_blocked).map(|own| own.lock.clone()).collect()
+    }
+
+    /// The locks under which a host has stopped a change.
+    fn stops(&self, host: &HostName) -> Names {
+        let services = self.services_of(host).filter(|_| !self.is_forgiven(host));
+        services.filter(|own| own.stops().next().is_some()).map(|own| own.lock.clone()).collect()
+    }
+
+    /// The writes that remove a host. The changes that it has stopped stay stopped.
+    pub fn removal(&self, host: &HostName) -> Vec<Op> {
+        let mut keys = vec![held_key(host), waiting_key(host), pass_key(host)];
+        let mut kept = HostStanding::new();
+        for own in self.services_of(host).filter(|_| !self.is_forgiven(host)) {
+            if own.stops().next().is_some() {
+                let flags = ServiceStanding { is_lost: true, ..ServiceStanding::default() };
+                let ServiceStanding { lock, passed, failures, trying, .. } = own.clone();
+                kept.push(ServiceStanding { lock, passed, failures, trying, ..flags });
+            }
+        }
+
+        let mut writes = Vec::new();
+        if kept.is_empty() {
+            keys.push(standing_key(host));
+        } else {
+            let value = standing::encode_standing(&kept);
+            writes.push(Op::Put { key: standing_key(host), value, lease: None });
+        }
+        writes.extend(keys.into_iter().map(|key| Op::Delete { key }));
+        writes
     }
 
     /// Decides what an operator's release of `host` means, and returns the write for it.
@@ -229,18 +316,30 @@ impl Table {
     /// # Errors
     /// Says why nothing can be released.
     pub fn release(&self, host: &HostName) -> Result<(LockRelease, Txn), String> {
-        let pass =
-            |locks: &Names| Op::Put { key: pass_key(host), value: encode(locks), lease: None };
+        let pass = |locks: &Names| Op::Put {
+            key: pass_key(host),
+            value: encode(locks, Record::default()),
+            lease: None,
+        };
         let blocked = self.blocked(host);
         let held = self.held.get(host);
-        if !blocked.is_empty() && self.holder(host, &blocked).is_none() && held.is_none() {
+        // An unhealthy host may not have to wait for a holder that is out.
+        let is_unhealthy = self.services_of(host).any(|own| own.is_blocked && !own.is_healthy);
+        let nobody = BTreeSet::new();
+        let holder = self.holder(host, &blocked, is_unhealthy.then_some(&nobody));
+        if !blocked.is_empty() && holder.is_none() && held.is_none() {
             let txn = Txn { when: Vec::new(), then: vec![pass(&blocked)] };
             return Ok((LockRelease::Waiting(blocked), txn));
         }
 
         let Some(held) = held else {
+            let stops = self.stops(host);
+            if !stops.is_empty() {
+                let txn = Txn { when: Vec::new(), then: vec![pass(&Names::new())] };
+                return Ok((LockRelease::Stop(stops), txn));
+            }
             let wanted = self.waiting.get(host).map_or(&blocked, |place| &place.locks);
-            return Err(match self.holder(host, wanted) {
+            return Err(match self.holder(host, wanted, None) {
                 Some(wait) => format!("{host} is {wait}; see `quorate lock list`"),
                 None => format!(
                     "no host named {host} holds a lock or waits for one; see `quorate lock list`"
@@ -261,23 +360,47 @@ impl Table {
         self.passes.get(host).is_some_and(|pass| pass.locks.is_empty())
     }
 
-    /// What keeps a host in the queue from taking its locks.
-    pub fn obstacle(&self, host: &HostName) -> Option<Wait> {
-        let place = self.waiting.get(host)?;
-        if let Some(wait) = self.holder(host, &place.locks) {
-            return Some(wait);
+    /// Decides whether a host in the queue may take its locks. If so, returns the revisions of the
+    /// holders that block the earlier places.
+    ///
+    /// # Errors
+    /// Says for whom the host must wait.
+    pub fn admission(
+        &self,
+        host: &HostName,
+        offline: &BTreeSet<HostName>,
+    ) -> Result<BTreeMap<HostName, i64>, Wait> {
+        let place = self.waiting.get(host).ok_or(Wait::Asking)?;
+        if let Some(wait) = self.holder(host, &place.locks, place.is_fix.then_some(offline)) {
+            return Err(wait);
         }
 
-        // A deploy can give a holder one more lock. It must not queue behind those who wait for it.
-        let own = self.held.get(host);
-        let (ahead, _, lock) = (self.waiting.iter())
-            .filter(|(_, other)| other.revision < place.revision)
-            .filter(|(_, other)| own.is_none_or(|own| own.shared(&other.locks).is_none()))
-            .filter_map(|(name, other)| Some((name, other.revision, other.shared(&place.locks)?)))
-            .min_by_key(|(_, revision, _)| *revision)?;
-        // The operator needs the first host in the queue. Each step leads to an earlier place.
-        let behind = || Wait::Behind { lock: lock.clone(), host: ahead.clone() };
-        Some(self.obstacle(ahead).unwrap_or_else(behind))
+        let mut earlier = Vec::from_iter(&self.waiting);
+        earlier.retain(|(_, other)| other.revision < place.revision);
+        earlier.sort_by_key(|(_, other)| other.revision);
+        let mut relies_on = BTreeMap::new();
+        for (name, other) in earlier {
+            let Some(lock) = other.shared(&place.locks) else { continue };
+            // A deploy can give a holder one more lock. It must not queue behind those who wait for
+            // it.
+            let blocks = |(holder, claim): &(&HostName, &Claim)| {
+                let mut shared = other.locks.iter().filter(|lock| claim.covers(lock));
+                *holder != name
+                    && shared.any(|lock| match self.is_out(holder, lock, offline) {
+                        true => !other.is_fix,
+                        false => *holder == host,
+                    })
+            };
+            let Some((holder, claim)) = self.held.iter().find(blocks) else {
+                // The operator needs the first host in the queue. Each step leads to an earlier
+                // place.
+                let behind = || Wait::Behind { lock: lock.clone(), host: name.clone() };
+                return Err(self.admission(name, offline).err().unwrap_or_else(behind));
+            };
+            relies_on.insert(holder.clone(), claim.revision);
+        }
+        relies_on.remove(host);
+        Ok(relies_on)
     }
 
     /// The locks that are held or awaited, sorted by name. A host that a rule holds back comes
@@ -293,15 +416,27 @@ impl Table {
         let held = self.held.values().map(|claim| &claim.locks);
         let locks: BTreeSet<&String> = held.chain(queue.values()).flatten().collect();
 
+        let offline = self.held.keys().filter(|host| is_offline(host)).cloned().collect();
         let mut rows = Vec::new();
         for lock in locks {
-            let holder = self.held.iter().find(|(_, claim)| claim.locks.contains(lock));
+            let holders = self.held.iter().filter(|(_, claim)| claim.locks.contains(lock));
+            let mut holders: Vec<&HostName> = holders.map(|(host, _)| host).collect();
+            holders.sort_by_key(|host| self.is_out(host, lock, &offline));
+            let is_stopped = self.standings.keys().any(|host| self.stops(host).contains(lock));
+            let reason = match holders.first() {
+                Some(host) if self.is_out(host, lock, &offline) => Some(LockReason::Out),
+                Some(_) => Some(LockReason::Turn),
+                None => is_stopped.then_some(LockReason::Stopped),
+            };
+
             let waiting = queue.iter().filter(|(_, locks)| locks.contains(lock));
             rows.push(LockRow {
                 lock: lock.clone(),
-                holder: holder.map(|(host, _)| host.to_string()),
+                holder: holders.first().map(ToString::to_string),
                 waiting: waiting.map(|((_, host), _)| host.to_string()).collect(),
                 why: None,
+                reason: reason.map(Lenient::Known),
+                also_out: holders.iter().skip(1).map(ToString::to_string).collect(),
             });
         }
         rows

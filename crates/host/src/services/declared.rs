@@ -3,17 +3,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use sha2::{Digest as _, Sha256};
 
 use super::record::{Definitions, RecordedExport, fields_to_json};
-use quorate_base::ident::ResourceId;
+use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::secrets;
+use quorate_base::spec::Value;
+use quorate_base::spec::rule::duration;
 use quorate_exchange::gate::backends::Backends;
 use quorate_resources::graph::{Graph, Origin, Vertex};
 use quorate_resources::kind::ledger::UNDO;
 use quorate_resources::kind::puppet::PUPPET;
-use quorate_resources::kind::{gives_access, restart_lock, str_field};
+use quorate_resources::kind::{gives_access, probe_timeout, restart_lock, str_field};
 
 /// The number of hex digits in a digest. It only has to tell a few versions apart.
 const DIGEST_DIGITS: usize = 16;
@@ -25,6 +28,8 @@ pub(super) struct Service {
     pub(super) definitions: Definitions,
     /// The digest of the parts, without their secrets.
     pub(super) public_digest: String,
+    /// The same without the name of this host, if that makes a difference.
+    pub(super) neutral_digest: Option<String>,
     /// The resources that must not change before the host's turn.
     pub(super) parts: BTreeMap<ResourceId, PartRole>,
     /// The undos in the graph. Each has the name of the resource that it undoes.
@@ -33,6 +38,11 @@ pub(super) struct Service {
     pub(super) stays_stopped: bool,
     /// An `exec` without a probe or an export, such as a migration. Only its command takes turns.
     pub(super) is_command: bool,
+    /// For a command: the resources that can make it run.
+    pub(super) notifiers: BTreeSet<ResourceId>,
+    /// The longest `every` and the longest `timeout` of its probes.
+    pub(super) probe_interval: Duration,
+    pub(super) probe_timeout: Duration,
 }
 
 /// How a resource affects its service.
@@ -78,14 +88,21 @@ impl<'g> Neighbours<'g> {
         seen
     }
 
-    /// Stops at the next `svc`, and at the border of a role or class. Later probes check other
-    /// things.
-    fn probes_after(&self, id: &'g ResourceId) -> BTreeSet<&'g ResourceId> {
+    /// Stops at the next `svc` or locked command, and at the border of a role or class. Later
+    /// probes check other things.
+    fn probes_after(&self, id: &'g ResourceId, graph: &Graph) -> BTreeSet<&'g ResourceId> {
+        // A unit owns the probes after a migration that follows it.
+        let is_command = id.kind() != "svc";
+        let is_border = |next: &ResourceId| {
+            let lock =
+                graph.vertices.get(next).and_then(|own| restart_lock::of(next.kind(), &own.fields));
+            matches!(next.kind(), "svc" | "noop" | PUPPET) || (is_command && lock.is_some())
+        };
         let mut seen = BTreeSet::new();
         let mut open = vec![id];
         while let Some(id) = open.pop() {
             for &next in self.after.get(id).into_iter().flatten() {
-                if !matches!(next.kind(), "svc" | "noop" | PUPPET) && seen.insert(next) {
+                if !is_border(next) && seen.insert(next) {
                     open.push(next);
                 }
             }
@@ -100,7 +117,7 @@ fn of_kind<'g>(graph: &'g Graph, kind: &'g str) -> impl Iterator<Item = &'g Vert
     from_here.map(|(_, vertex)| &**vertex).take_while(move |vertex| vertex.id.kind() == kind)
 }
 
-pub(super) fn services(graph: &Graph, backends: &Backends) -> Services {
+pub(super) fn services(graph: &Graph, backends: &Backends, me: &HostName) -> Services {
     let mut heads = BTreeMap::new();
     for vertex in restart_lock::KINDS.into_iter().flat_map(|kind| of_kind(graph, kind)) {
         if restart_lock::of(vertex.id.kind(), &vertex.fields).is_some() {
@@ -117,7 +134,7 @@ pub(super) fn services(graph: &Graph, backends: &Backends) -> Services {
 
     let neighbours = Neighbours::of(graph);
     let describe = |(id, head): (&ResourceId, &Vertex)| {
-        (id.clone(), describe(head, graph, &neighbours, backends))
+        (id.clone(), describe(head, graph, &neighbours, backends, me))
     };
     heads.into_iter().map(describe).collect()
 }
@@ -127,6 +144,7 @@ fn describe<'g>(
     graph: &'g Graph,
     neighbours: &Neighbours<'g>,
     backends: &'g Backends,
+    me: &HostName,
 ) -> Service {
     let id = &head.id;
     let state = str_field(&head.fields, "state").filter(|_| id.kind() == "svc");
@@ -137,7 +155,7 @@ fn describe<'g>(
         ..Service::default()
     };
 
-    let mut checks = neighbours.probes_after(id);
+    let mut checks = neighbours.probes_after(id, graph);
     for (address, backend) in backends.iter().filter(|(_, backend)| backend.services.contains(id)) {
         checks.insert(&backend.terms.check);
         service.definitions.exports.push(RecordedExport::of(address, backend));
@@ -147,18 +165,35 @@ fn describe<'g>(
     }
     service.is_command = id.kind() != "svc" && checks.is_empty();
     if service.is_command {
-        return service;
+        service.notifiers = neighbours.earlier(id, true).into_iter().cloned().collect();
     }
     for check in checks.into_iter().filter(|_| !service.stays_stopped) {
         let repeats = |probe: &&Vertex| probe.fields.contains_key("every");
-        let probe = graph.vertices.get(check).map(|vertex| &**vertex).filter(repeats);
+        let vertex = graph.vertices.get(check).map(|vertex| &**vertex);
+        if let Some(probe) = vertex.filter(|_| check.kind() == "probe") {
+            service.probe_interval = service.probe_interval.max(interval(probe));
+            service.probe_timeout = service.probe_timeout.max(probe_timeout(Some(&probe.fields)));
+        }
+        let probe = vertex.filter(repeats);
         let fields = probe.filter(|probe| probe.receives.is_empty()).map(|probe| &probe.fields);
         service.definitions.checks.insert(check.to_string(), fields.map(fields_to_json));
     }
 
-    add_parts(&mut service, head, graph, neighbours);
+    add_parts(&mut service, head, graph, neighbours, me);
     service.undos = of_kind(graph, UNDO).map(|undo| undo.id.clone()).collect();
     service
+}
+
+/// The `every` of a probe. A bare number means seconds.
+fn interval(probe: &Vertex) -> Duration {
+    let every = match probe.fields.get("every") {
+        Some(Value::Int(seconds)) => Some(Duration::from_secs(seconds.unsigned_abs())),
+        Some(Value::Str(text)) => {
+            duration(text.trim()).or_else(|| text.trim().parse().ok().map(Duration::from_secs))
+        }
+        _ => None,
+    };
+    every.unwrap_or_default()
 }
 
 fn add_parts<'g>(
@@ -166,6 +201,7 @@ fn add_parts<'g>(
     head: &'g Vertex,
     graph: &'g Graph,
     neighbours: &Neighbours<'g>,
+    me: &HostName,
 ) {
     let mut ids = BTreeSet::new();
     if str_field(&head.fields, "refresh") != Some("none") {
@@ -200,18 +236,24 @@ fn add_parts<'g>(
     }
 
     let mut public = Sha256::new();
+    let mut neutral = Sha256::new();
+    let mut add_public = |text: &str| {
+        public.update(text);
+        neutral.update(text.replace(me.as_str(), ""));
+    };
     for vertex in defined {
         let mut own = Sha256::new();
         for (name, value) in vertex.fields.iter().filter(|(name, _)| *name != "lock") {
             let value = value.to_json();
             let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
             own.update(format!("{name}\0{text}\0"));
-            public.update(format!("{name}\0{}\0", secrets::hide(&text)));
+            add_public(&format!("{name}\0{}\0", secrets::hide(&text)));
         }
-        public.update(secrets::hide(&vertex.id.to_string()).as_bytes());
+        add_public(&secrets::hide(&vertex.id.to_string()));
         service.definitions.parts.insert(vertex.id.to_string(), short(own));
     }
     service.public_digest = short(public);
+    service.neutral_digest = Some(short(neutral)).filter(|own| *own != service.public_digest);
 
     let earlier = neighbours.earlier(&head.id, false).into_iter();
     let needed = earlier.filter(|id| id.kind() != UNDO && !gives_access(id));

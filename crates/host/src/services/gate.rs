@@ -82,6 +82,8 @@ enum Phase {
 struct Passage {
     /// `None` stands for all services of the host.
     service: Option<ResourceId>,
+    /// A reload waits only for its locks.
+    is_reload: bool,
     phase: Phase,
     report: Option<DrainReport>,
     /// The time of its first step.
@@ -90,7 +92,8 @@ struct Passage {
 
 impl Passage {
     fn affects(&self, backend: &Backend) -> bool {
-        self.service.as_ref().is_none_or(|service| backend.services.contains(service))
+        !self.is_reload
+            && self.service.as_ref().is_none_or(|service| backend.services.contains(service))
     }
 
     fn withdraws(&self, backend: &Backend) -> bool {
@@ -131,10 +134,22 @@ impl Gate {
         let phase = Phase::Locking(String::new());
         self.passages.entry(subject).or_insert(Passage {
             service,
+            is_reload: false,
             phase,
             report: None,
             since: None,
         });
+    }
+
+    /// The same for the turn of a service. A reload that becomes a restart begins anew.
+    pub(super) fn ask_for_turn(&mut self, service: &ResourceId, is_reload: bool) {
+        let subject = Subject::Resource(service.clone());
+        self.ask(subject.clone(), Some(service.clone()));
+        if let Some(passage) = self.passages.get_mut(&subject)
+            && std::mem::replace(&mut passage.is_reload, is_reload) != is_reload
+        {
+            passage.phase = Phase::Locking(String::new());
+        }
     }
 
     /// Ends an interruption, or gives it up. Returns the checks whose results are now too old.
@@ -252,7 +267,7 @@ impl Gate {
             return BTreeMap::new();
         }
         let all = self.backends.iter().chain(&self.retired);
-        // A guard may still keep an unhealthy backend, and a drain of the host must report that.
+        // A guard may still keep an unhealthy backend, which the drain of a host must report.
         let matters = |check: &ResourceId| passage.service.is_none() || !is_unhealthy(host, check);
         all.filter(|(_, it)| passage.affects(it) && matters(&it.terms.check)).collect()
     }
@@ -275,7 +290,11 @@ impl Gate {
         self.passages.contains_key(subject)
     }
 
-    /// Whether the subject may interrupt its service now.
+    pub(super) fn may_interrupt(&self, subject: &Subject) -> bool {
+        self.is_open(subject) && !self.passages[subject].is_reload
+    }
+
+    /// Whether the subject waits for nothing any more.
     pub(super) fn is_open(&self, subject: &Subject) -> bool {
         self.passages.get(subject).is_some_and(|passage| passage.phase == Phase::Open)
     }

@@ -20,6 +20,9 @@ use quorate_resources::kind::ledger::UNDO;
 use quorate_resources::kind::{Outcome, gives_access};
 use quorate_resources::kind::{ProtectedServices, RunReport};
 
+const INTERRUPTED: &str = "the agent ended while this command ran, so its result is unknown; \
+                           check it, then repeat the command with `quorate retry`";
+
 /// What a run must know when it starts.
 #[derive(Clone, Debug)]
 pub struct RunTerms {
@@ -68,6 +71,10 @@ pub struct HeldRuns {
     ended_interruptions: Vec<ResourceId>,
     /// The resources that got a refresh while they could only check. They get it again afterwards.
     refreshes: BTreeSet<ResourceId>,
+    /// The commands whose next run fails, and only the one after it gets a refresh.
+    interrupted: BTreeSet<ResourceId>,
+    /// How often each protected service has been started or refreshed.
+    refresh_counts: BTreeMap<ResourceId, u64>,
     /// Whether each protected unit can reload, as far as a run has found out.
     can_reload: BTreeMap<ResourceId, bool>,
     is_paused: bool,
@@ -152,6 +159,9 @@ impl HeldRuns {
             return RunFate::TakenBack;
         }
         self.end_interruption(id);
+        if self.protected.contains(id) && !self.checking.contains(&ended.run) && !self.is_paused {
+            self.note_service_run(engine, id, ended.result, ended.refreshed);
+        }
 
         if self.checking.is_empty() && self.changes.is_empty() {
             return RunFate::Finished;
@@ -170,6 +180,41 @@ impl HeldRuns {
         }
         self.changes.insert(id.clone());
         RunFate::Held
+    }
+
+    fn note_service_run(
+        &mut self,
+        engine: &Engine,
+        id: &ResourceId,
+        result: &mut Result<Outcome, String>,
+        refreshed: bool,
+    ) {
+        let is_interrupted = self.interrupted.remove(id);
+        match result {
+            Ok(Outcome::Unchanged) if is_interrupted && !refreshed => {
+                *result = Err(INTERRUPTED.to_owned());
+                self.refreshes.insert(id.clone());
+            }
+            Ok(Outcome::Unchanged) if !refreshed => {}
+            Ok(Outcome::Unchanged | Outcome::Changed(_)) => {
+                *self.refresh_counts.entry(id.clone()).or_default() += 1;
+            }
+            // The engine repeats only the refreshes that it knows.
+            Err(_) if refreshed && engine.notifiers_of(id).next().is_none() => {
+                self.refreshes.insert(id.clone());
+            }
+            _ => {}
+        }
+    }
+
+    /// Gives a service a refresh that the engine does not know.
+    pub(super) fn repeat_refresh(&mut self, id: &ResourceId, needs_operator: bool) {
+        let runs = if needs_operator { &mut self.interrupted } else { &mut self.refreshes };
+        runs.insert(id.clone());
+    }
+
+    pub(super) fn refresh_count(&self, service: &ResourceId) -> u64 {
+        self.refresh_counts.get(service).copied().unwrap_or_default()
     }
 
     /// Makes the resource of a run pending again, and returns the event that the engine needs.
@@ -219,6 +264,7 @@ impl HeldRuns {
         self.guarded = guarded;
         self.exempt = exempt;
         self.can_reload.retain(|id, _| protected.contains(id));
+        self.refresh_counts.retain(|id, _| protected.contains(id));
         self.protected = Arc::new(protected);
     }
 

@@ -4,20 +4,38 @@
 //! So each request compares the keys of the host, and the host relies only on a record that it has
 //! written since it last asked for a release. That write makes all earlier requests fail.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use quorate_base::ident::HostName;
 use quorate_base::store::follow::FollowEvent;
 use quorate_base::store::{Committed, Compare, LeaseId, Op, StoreError, Txn};
 use quorate_exchange::locks::{
-    self, Claim, HostStanding, Names, Table, Wait, held_key, pass_key, standing_key, waiting_key,
+    self, Claim, FailedChange, HostStanding, Names, Table, Wait, held_key, pass_key, standing_key,
+    waiting_key,
 };
+
+/// Locks that a host takes together.
+#[derive(Clone, Debug, Default)]
+pub struct LockWish {
+    pub locks: Names,
+    /// Otherwise, the host wants them to go out.
+    pub is_turn: bool,
+    /// Whether the host need not wait for those that are out.
+    pub is_fix: bool,
+    /// The changes that the turn tries, each with its lock. They are stored with the locks.
+    pub changes: Vec<(String, FailedChange)>,
+}
 
 /// What a host needs at present.
 #[derive(Clone, Debug, Default)]
 pub struct Demand {
-    /// The locks of each turn. The host takes those of one turn together.
-    pub wanted: Vec<Names>,
-    /// The locks that the host must keep if it has them.
+    pub wanted: Vec<LockWish>,
+    /// The locks that the host must keep as they are, if it has them.
     pub keeps: Names,
+    /// The locks that it must keep because it is out.
+    pub out: Names,
+    /// The other holders that are offline, and therefore out.
+    pub offline: BTreeSet<HostName>,
     /// `None` leaves the standing as the store has it.
     pub standing: Option<HostStanding>,
     /// The revision of the operator's pass that the host has acted on.
@@ -26,7 +44,9 @@ pub struct Demand {
 
 impl Demand {
     pub(super) fn needs(&self, lock: &String) -> bool {
-        self.keeps.contains(lock) || self.wanted.iter().any(|wanted| wanted.contains(lock))
+        self.keeps.contains(lock)
+            || self.out.contains(lock)
+            || self.wanted.iter().any(|wish| wish.locks.contains(lock))
     }
 }
 
@@ -43,10 +63,18 @@ pub enum LockEvent {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Step {
-    Queue(Names),
+    Queue {
+        locks: Names,
+        is_fix: bool,
+    },
     Leave,
     /// Writes the held locks, and gives up the place in the queue.
-    Hold(Names),
+    Hold {
+        locks: Names,
+        out: Names,
+        /// The records of other hosts that must still be as they are.
+        relies_on: BTreeMap<HostName, i64>,
+    },
     Release,
 }
 
@@ -72,7 +100,7 @@ pub struct LockRequest {
 impl LockRequest {
     /// Whether [`LockRequest::txn`] needs a new lease.
     pub fn needs_lease(&self) -> bool {
-        matches!(self.step, Some(Step::Queue(_)))
+        matches!(self.step, Some(Step::Queue { .. }))
     }
 
     pub fn txn(&self, lease: Option<LeaseId>) -> Txn {
@@ -84,7 +112,7 @@ impl LockRequest {
             Some(revision) => Compare::Revision(key.clone(), revision),
             None => Compare::Missing(key.clone()),
         };
-        let when = vec![
+        let mut when = vec![
             unchanged(&held, self.expected.held),
             unchanged(&waiting, self.expected.waiting),
             unchanged(&standing, self.expected.standing),
@@ -93,14 +121,17 @@ impl LockRequest {
 
         let mut then = match &self.step {
             None => Vec::new(),
-            Some(Step::Queue(locks)) => {
-                vec![Op::Put { key: waiting, value: locks::encode(locks), lease }]
+            Some(Step::Queue { locks, is_fix }) => {
+                vec![Op::Put { key: waiting, value: locks::encode_place(locks, *is_fix), lease }]
             }
             Some(Step::Leave) => vec![Op::Delete { key: waiting }],
-            Some(Step::Hold(locks)) => vec![
-                Op::Put { key: held, value: locks::encode(locks), lease: None },
-                Op::Delete { key: waiting },
-            ],
+            Some(Step::Hold { locks, out, relies_on }) => {
+                for (other, revision) in relies_on {
+                    when.push(Compare::Revision(held_key(other), *revision));
+                }
+                let value = locks::encode_held(locks, out);
+                vec![Op::Put { key: held, value, lease: None }, Op::Delete { key: waiting }]
+            }
             Some(Step::Release) => vec![Op::Delete { key: held }],
         };
         match &self.standing {
@@ -198,11 +229,11 @@ impl Locker {
         }
 
         let step = self.next_step(table, demand);
-        let is_outdated = |wanted: &&HostStanding| match stored_standing {
-            Some(stored) => wanted.is_empty() || stored.services != **wanted,
+        let is_outdated = |wanted: &HostStanding| match stored_standing {
+            Some(stored) => wanted.is_empty() || stored.services != *wanted,
             None => !wanted.is_empty(),
         };
-        let standing = demand.standing.as_ref().filter(is_outdated).cloned();
+        let standing = self.standing(step.as_ref(), demand).filter(is_outdated);
         let removes_pass = expected.pass.is_some() && expected.pass == demand.used_pass;
         if step.is_none() && standing.is_none() && !removes_pass {
             self.write_error = None;
@@ -211,7 +242,10 @@ impl Locker {
 
         match (&step, &mut self.confirmed) {
             (Some(Step::Release), confirmed) => *confirmed = None,
-            (Some(Step::Hold(locks)), Some(own)) => own.locks.retain(|lock| locks.contains(lock)),
+            (Some(Step::Hold { locks, out, .. }), Some(own)) => {
+                own.locks.retain(|lock| locks.contains(lock));
+                own.out.get_or_insert_default().extend(out.iter().cloned());
+            }
             _ => {}
         }
         self.tried = Some(expected);
@@ -220,43 +254,96 @@ impl Locker {
         self.in_flight.clone()
     }
 
+    /// The standing after this step. A turn's change is in the store as soon as its locks are, so
+    /// it stays known whatever becomes of the host.
+    fn standing(&self, step: Option<&Step>, demand: &Demand) -> Option<HostStanding> {
+        let running = match step {
+            Some(Step::Hold { locks, out, .. }) => locks - out,
+            Some(Step::Release) => Names::new(),
+            _ => self.stored().map(Claim::running).unwrap_or_default(),
+        };
+        let mut standing = demand.standing.clone()?;
+        let turns = demand.wanted.iter().filter(|wish| wish.locks.is_subset(&running));
+        for (lock, change) in turns.flat_map(|wish| &wish.changes) {
+            for service in standing.iter_mut().filter(|service| service.lock == *lock) {
+                service.trying = Some(change.clone());
+                // Saying so now saves a write that all hosts would have to read.
+                service.is_healthy &= service.is_command;
+            }
+        }
+        Some(standing)
+    }
+
+    /// Whether these held locks are all that the wish needs.
+    fn fulfils(&self, held: &Claim, wish: &LockWish, offline: &BTreeSet<HostName>) -> bool {
+        if !wish.is_turn {
+            return wish.locks.is_subset(&held.locks);
+        }
+        // A host that has got the lock for a fix may have recovered since.
+        let is_blocked = |table: &Table| {
+            table.holder(&self.host, &wish.locks, wish.is_fix.then_some(offline)).is_some()
+        };
+        wish.locks.is_subset(&held.running()) && !self.table.as_ref().is_some_and(is_blocked)
+    }
+
     fn next_step(&self, table: &Table, demand: &Demand) -> Option<Step> {
+        let offline = &demand.offline;
+        let is_fulfilled =
+            |wish: &&LockWish| self.stored().is_some_and(|held| self.fulfils(held, wish, offline));
+        let mut running = Names::new();
+        let mut locks = Names::new();
         if let Some(held) = self.stored() {
             // Two hosts that kept a part of a turn's locks could wait for each other.
-            let complete = demand.wanted.iter().filter(|locks| locks.is_subset(&held.locks));
-            let mut needed: Names = complete.flatten().cloned().collect();
-            needed.extend(held.locks.intersection(&demand.keeps).cloned());
-            if needed.is_empty() {
+            for wish in demand.wanted.iter().filter(is_fulfilled) {
+                let names = if wish.is_turn { &mut running } else { &mut locks };
+                names.extend(wish.locks.iter().cloned());
+            }
+            running.extend(&held.running() & &demand.keeps);
+            locks.extend(&held.locks & &(&demand.keeps | &demand.out));
+            locks.extend(running.iter().cloned());
+            if locks.is_empty() {
                 return Some(Step::Release);
             }
-            if self.confirmed.as_ref().is_none_or(|own| own.locks != needed) || needed != held.locks
-            {
-                return Some(Step::Hold(needed));
+
+            let is_current = |claim: &Claim| claim.locks == locks && claim.running() == running;
+            if !is_current(held) || !self.confirmed.as_ref().is_some_and(is_current) {
+                let out = &locks - &running;
+                return Some(Step::Hold { locks, out, relies_on: BTreeMap::new() });
             }
         }
 
         // The host has one place in the queue. It goes to a turn whose locks are free, if any are.
-        let is_placed = |locks: &Names| self.place().is_some_and(|place| place.locks == *locks);
-        let missing = demand.wanted.iter().filter(|locks| !self.holds_all(locks));
-        let rank = |locks: &&Names| (table.holder(&self.host, locks).is_some(), !is_placed(locks));
-        let Some(wanted) = missing.min_by_key(rank) else {
+        let missing = demand.wanted.iter().filter(|wish| !is_fulfilled(wish));
+        let rank = |wish: &&LockWish| {
+            let holder = table.holder(&self.host, &wish.locks, wish.is_fix.then_some(offline));
+            (holder.is_some(), !self.is_placed(wish))
+        };
+        let Some(wish) = missing.min_by_key(rank) else {
             return self.place().map(|_| Step::Leave);
         };
-        if !is_placed(wanted) {
-            return Some(Step::Queue(wanted.clone()));
+        if !self.is_placed(wish) {
+            return Some(Step::Queue { locks: wish.locks.clone(), is_fix: wish.is_fix });
         }
-        if table.obstacle(&self.host).is_some() {
-            return None;
+
+        let relies_on = table.admission(&self.host, offline).ok()?;
+        locks.extend(wish.locks.iter().cloned());
+        if wish.is_turn {
+            running.extend(wish.locks.iter().cloned());
         }
-        let earlier = self.stored().into_iter().flat_map(|held| &held.locks);
-        Some(Step::Hold(earlier.chain(wanted).cloned().collect()))
+        let out = &locks - &running;
+        Some(Step::Hold { locks, out, relies_on })
+    }
+
+    fn is_placed(&self, wish: &LockWish) -> bool {
+        self.place().is_some_and(|place| place.locks == wish.locks && place.is_fix == wish.is_fix)
     }
 
     fn answered(&mut self, result: Result<Committed, StoreError>) {
-        if let Some(LockRequest { step: Some(Step::Hold(locks)), .. }) = self.in_flight.take()
+        if let Some(LockRequest { step: Some(Step::Hold { locks, out, .. }), .. }) =
+            self.in_flight.take()
             && let Ok(Committed { applied: true, revision, .. }) = result
         {
-            self.confirmed = Some(Claim { locks, revision, lease: None });
+            self.confirmed = Some(Claim { locks, out: Some(out), revision, ..Claim::default() });
             self.notice_loss();
         }
         self.write_error = result.err();
@@ -264,11 +351,7 @@ impl Locker {
 
     /// Whether a restart under this lock may begin. A holder needs no store for that.
     pub fn holds(&self, lock: &str) -> bool {
-        self.confirmed.as_ref().is_some_and(|own| own.locks.contains(lock))
-    }
-
-    fn holds_all(&self, locks: &Names) -> bool {
-        locks.iter().all(|lock| self.holds(lock))
+        self.confirmed.as_ref().is_some_and(|own| own.running().contains(lock))
     }
 
     /// `None` until the store has been read.
@@ -310,18 +393,29 @@ impl Locker {
     }
 
     /// Why the host does not have these locks. `None` if it has them.
-    pub fn wait_for(&self, locks: &Names) -> Option<Wait> {
-        if self.holds_all(locks) {
+    pub fn wait_for(&self, wish: &LockWish, offline: &BTreeSet<HostName>) -> Option<Wait> {
+        let is_held = self.confirmed.as_ref().is_some_and(|own| self.fulfils(own, wish, offline));
+        if is_held && self.has_recorded(wish) {
             return None;
         }
         if let Some(error) = self.error() {
             return Some(Wait::Store(error.to_string()));
         }
         let Some(table) = &self.table else { return Some(Wait::Asking) };
-        let in_queue = || {
-            let is_placed = self.place().is_some_and(|place| place.locks == *locks);
-            if is_placed { table.obstacle(&self.host) } else { None }
+        let holder = table.holder(&self.host, &wish.locks, wish.is_fix.then_some(offline));
+        let in_queue =
+            || table.admission(&self.host, offline).err().filter(|_| self.is_placed(wish));
+        Some(holder.or_else(in_queue).unwrap_or(Wait::Asking))
+    }
+
+    /// Whether the store says that the host tries the changes of this wish.
+    fn has_recorded(&self, wish: &LockWish) -> bool {
+        let stored = self.table.as_ref().and_then(|table| table.standings.get(&self.host));
+        let services = || stored.into_iter().flat_map(|stored| &stored.services);
+        let is_tried = |lock: &String| {
+            let mut tried = services().filter(|own| own.lock == *lock).flat_map(|own| &own.trying);
+            tried.any(|tried| wish.changes.iter().any(|(_, own)| own.change.is_same(&tried.change)))
         };
-        Some(table.holder(&self.host, locks).or_else(in_queue).unwrap_or(Wait::Asking))
+        wish.changes.iter().all(|(lock, _)| is_tried(lock))
     }
 }

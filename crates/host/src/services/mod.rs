@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `declared` | which resources of a graph make up a service |
 //! | `turns`, `tracked`, `rules` | when a service gets its turn, and whether that has passed |
+//! | `stops` | when a change counts as failed on this host, and when that ends |
 //! | `gate` | which exports are published, and when a drain is over |
 //! | `locker` | what the host writes to take and release its locks |
 //! | `held_runs` | what each run of the engine may do meanwhile |
@@ -19,6 +20,7 @@ mod locker;
 mod reasons;
 mod record;
 mod rules;
+mod stops;
 mod tracked;
 mod turns;
 mod view;
@@ -28,7 +30,7 @@ use std::time::Duration;
 
 pub use self::gate::{DrainReport, Gate, Offer, Round, Subject};
 pub use self::held_runs::{EndedRun, HeldRuns, RunFate, RunTerms};
-pub use self::locker::{Demand, LockEvent, LockRequest, Locker};
+pub use self::locker::{Demand, LockEvent, LockRequest, LockWish, Locker};
 use self::turns::{TurnEffect, Turns};
 use self::view::HostView;
 pub use self::view::{CheckHealth, HostSurroundings};
@@ -86,12 +88,18 @@ pub struct HostServices {
 }
 
 impl HostServices {
-    /// Goes on from the last [`ServiceEffect::Save`] of an earlier agent.
-    pub fn recall(name: HostName, saved: &[u8]) -> Self {
+    /// Goes on from the last [`ServiceEffect::Save`] of an earlier agent, which has ended during
+    /// the refreshes of `interrupted`. `boot` differs after each start of the machine.
+    pub fn recall(
+        name: HostName,
+        saved: &[u8],
+        boot: &str,
+        interrupted: &BTreeSet<ResourceId>,
+    ) -> Self {
         HostServices {
             name,
             held: HeldRuns::default(),
-            turns: Turns::recall(saved),
+            turns: Turns::recall(saved, boot, interrupted),
             gate: Gate::default(),
             locker: None,
             probes: RecordedProbes::new(),
@@ -109,9 +117,10 @@ impl HostServices {
     }
 
     /// Finds the services of a graph that is about to run, and what must wait for their turns.
-    pub fn declare_graph(&mut self, graph: &Graph) {
+    /// `is_new_site` says that a deploy or a graph file has caused it, and no fact or export.
+    pub fn declare_graph(&mut self, graph: &Graph, is_new_site: bool) {
         if !self.held.is_ending() {
-            self.turns.declare_graph(graph, &self.name);
+            self.turns.declare_graph(graph, is_new_site, &self.name);
             self.update_restrictions();
         }
     }
@@ -163,7 +172,7 @@ impl HostServices {
         self.follow_undos(engine);
         let is_used = !self.gate.is_unused() || !self.turns.is_unused() || self.locker.is_some();
         if is_used && self.effects.is_empty() && !self.held.is_ending() {
-            self.decide(engine, around, |turns, gate, host| turns.settle(gate, host));
+            self.decide(engine, around, |turns, gate, host| turns.settle(now, gate, host));
         }
         if is_used && self.effects.is_empty() && self.runs.is_empty() {
             self.decide(engine, around, |turns, gate, host| turns.step(now, gate, host));
@@ -225,6 +234,13 @@ impl HostServices {
                     self.effects.extend(checks.into_iter().map(ServiceEffect::Recheck));
                 }
                 TurnEffect::RunAgain(probes) => self.runs.extend(probes),
+                TurnEffect::StartOver(checks) => {
+                    self.effects.extend(checks.into_iter().map(ServiceEffect::StartOver));
+                }
+                TurnEffect::Repeat { service, needs_operator } => {
+                    self.held.repeat_refresh(&service, needs_operator);
+                    self.runs.insert(service);
+                }
                 TurnEffect::Finished => {}
                 TurnEffect::Drained(report) => self.effects.push(ServiceEffect::Drained(report)),
             }
@@ -250,8 +266,8 @@ impl HostServices {
         for id in ready {
             // A paused agent only checks, so that run gives up the resource's place.
             if !self.held.is_paused() {
-                let has_asked = self.gate.is_open(&Subject::Resource(id.clone()));
-                if !has_asked || self.turns.wanting_services().any(|own| *own == id) {
+                let is_drained = self.gate.may_interrupt(&Subject::Resource(id.clone()));
+                if !is_drained || self.turns.wanting_services().any(|own| *own == id) {
                     continue;
                 }
                 self.held.permit(&id);

@@ -52,6 +52,7 @@ impl HostServices {
         let mut reason =
             WaitReason::new(WaitCause::Lock, subject, format!("is {wait}"), since, wait.end());
         reason.advice = wait.advice(&self.name, around);
+        reason.needs_operator = matches!(wait, TurnWait::Stopped { .. });
         Some(reason)
     }
 

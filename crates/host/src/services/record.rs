@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
+use super::stops::add_failure;
 use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::secrets;
 use quorate_base::spec::{Fields, Value};
@@ -89,9 +90,10 @@ pub(super) enum TurnStage {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Turn {
     pub(super) stage: TurnStage,
-    /// Whether the host had served before. Only then does a failure keep the lock.
-    pub(super) was_serving: bool,
-    /// The checks that were already failing while the host served.
+    /// Whether the host was healthy before. Only then does a failure keep the lock.
+    #[serde(rename = "was_serving")]
+    pub(super) was_healthy: bool,
+    /// The checks that were already failing while the host was healthy.
     pub(super) excused: BTreeSet<String>,
     /// The change that the turn brings. A repair or a collected value brings none.
     pub(super) change: Option<ServiceChange>,
@@ -99,6 +101,30 @@ pub(super) struct Turn {
     pub(super) covers_wanted: bool,
     /// Whether an operator has released the host, so that a failure holds nobody back.
     pub(super) is_forgiven: bool,
+    #[serde(default)]
+    pub(super) is_reload: bool,
+    /// Whether the service was healthy at some time after the turn had failed.
+    #[serde(default)]
+    pub(super) has_recovered: bool,
+    /// How many agents have ended in the middle of its restart.
+    #[serde(default)]
+    pub(super) interruptions: u8,
+}
+
+/// A change that has passed here, while another host still lacks it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Probation {
+    pub(super) change: ServiceChange,
+    pub(super) passed_before: Option<ServiceChange>,
+    /// Set while the service is unhealthy, and that does not count yet.
+    pub(super) suspicion: Option<Suspicion>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Suspicion {
+    AwaitsOtherHost,
+    AwaitsCheck,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -121,48 +147,87 @@ pub(super) struct ServiceRecord {
     /// The newest comes last.
     pub(super) failures: Vec<FailedChange>,
     pub(super) turn: Option<Turn>,
+    pub(super) probation: Option<Probation>,
+    /// The parts that a new site has changed since `running`. Even their reload takes a turn.
+    pub(super) site_changes: BTreeSet<String>,
+    /// Whether the process may be older than its files, although the engine owes it no refresh.
+    pub(super) owes_restart: bool,
+    /// Whether a stop ends only when the service has stayed healthy for its probe's `timeout`.
+    pub(super) must_stay_healthy: bool,
+}
+
+impl ServiceRecord {
+    /// The wanted change, unless it is the last one that has worked.
+    pub(super) fn new_change(&self) -> Option<&ServiceChange> {
+        let is_new = self.passed.as_ref().is_none_or(|old| old.digest != self.wanted.digest);
+        is_new.then_some(&self.wanted)
+    }
 }
 
 impl Turn {
-    pub(super) fn new(stage: TurnStage, was_serving: bool) -> Self {
+    pub(super) fn new(stage: TurnStage, was_healthy: bool) -> Self {
         Turn {
             stage,
-            was_serving,
+            was_healthy,
             excused: BTreeSet::new(),
             change: None,
             covers_wanted: false,
             is_forgiven: false,
+            is_reload: false,
+            has_recovered: false,
+            interruptions: 0,
         }
     }
 }
 
 pub(super) type ServiceRecords = BTreeMap<String, ServiceRecord>;
 
-#[derive(Serialize, Deserialize)]
-struct SavedRecords {
+/// The content of the state file. Agents that know only `v` and `services` can still read it.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct SavedServices {
     v: u32,
-    services: ServiceRecords,
+    pub(super) services: ServiceRecords,
+    /// By lock, the failures of services that the host no longer has.
+    pub(super) failures: BTreeMap<String, Vec<FailedChange>>,
+    /// Tells one start of the machine from the next.
+    pub(super) boot: String,
 }
 
-/// Leaves out the probes and exports that have a secret.
-pub(super) fn encode(mut services: ServiceRecords) -> Vec<u8> {
-    let has_secret = |fields: &mut JsonFields| fields.values().any(is_secret);
-    for running in services.values_mut().filter_map(|record| record.running.as_mut()) {
-        for fields in running.checks.values_mut() {
-            fields.take_if(has_secret);
-        }
-        for export in &mut running.exports {
-            export.fields.take_if(|fields| export.is_sealed || has_secret(fields));
-        }
+impl SavedServices {
+    /// Without readable records, the agent adopts what runs.
+    pub(super) fn decode(bytes: &[u8]) -> Self {
+        let saved = serde_json::from_slice::<SavedServices>(bytes).ok();
+        saved.filter(|saved| saved.v == VERSION).unwrap_or_default()
     }
-    serde_json::to_vec(&SavedRecords { v: VERSION, services }).expect("all keys are text")
-}
 
-/// Without readable records, the agent adopts what runs.
-pub(super) fn decode(bytes: &[u8]) -> ServiceRecords {
-    match serde_json::from_slice(bytes) {
-        Ok(SavedRecords { v: VERSION, services }) => services,
-        _ => ServiceRecords::new(),
+    /// Leaves out the probes and exports that have a secret.
+    pub(super) fn encode(mut self) -> Vec<u8> {
+        let has_secret = |fields: &mut JsonFields| fields.values().any(is_secret);
+        for running in self.services.values_mut().filter_map(|record| record.running.as_mut()) {
+            for fields in running.checks.values_mut() {
+                fields.take_if(has_secret);
+            }
+            for export in &mut running.exports {
+                export.fields.take_if(|fields| export.is_sealed || has_secret(fields));
+            }
+        }
+        self.v = VERSION;
+        serde_json::to_vec(&self).expect("all keys are text")
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.services.is_empty() && self.failures.is_empty()
+    }
+
+    pub(super) fn keep_failures<'a>(
+        &mut self,
+        lock: &str,
+        all: impl Iterator<Item = &'a FailedChange>,
+    ) {
+        for failure in all {
+            add_failure(self.failures.entry(lock.to_owned()).or_default(), failure.clone());
+        }
     }
 }
 

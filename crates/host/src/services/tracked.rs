@@ -7,17 +7,17 @@ use std::time::Duration;
 use super::declared::Service;
 use super::gate::{Gate, Offer, Subject};
 use super::record::{Definitions, ServiceRecord, Turn, TurnStage, fields_from_json, resource_id};
+use super::rules::HEAD_START;
+use super::stops::CHANGES_MAX;
 use super::turns::TurnEffect;
 use super::view::{CheckHealth, HostView, RunState};
 use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::spec::Fields;
 use quorate_exchange::exchange::Address;
 use quorate_exchange::gate::backends::{Backend, Backends};
-use quorate_exchange::locks::{FailedChange, ServiceChange, ServiceStanding};
+use quorate_exchange::locks::{ServiceChange, ServiceStanding};
+use quorate_exchange::turns::ServiceReport;
 use quorate_resources::kind::ledger::UNDO;
-
-/// How many failed changes, and how many earlier ones, a host remembers for one service.
-const CHANGES_MAX: usize = 8;
 
 /// How far the host has got with the wanted definitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,7 +27,7 @@ enum Progress {
     Postponed,
     /// A part has failed, so nothing was restarted.
     Stuck,
-    /// The service has run with these definitions, and that run has failed.
+    /// The run of the service has failed, so the old process may still be there.
     Broken,
     Applied,
 }
@@ -40,7 +40,7 @@ pub(super) enum Condition {
     Unchecked,
     /// The checks have not decided yet.
     Uncertain,
-    Sick,
+    Unhealthy,
 }
 
 pub(super) struct TrackedService {
@@ -60,6 +60,14 @@ pub(super) struct TrackedService {
     is_published: bool,
     /// Since when the service wants a turn.
     pub(super) wants_since: Option<Duration>,
+    /// Since when the service is healthy with a change that it has stopped.
+    pub(super) healthy_since: Option<Duration>,
+    /// When the checks after a reload begin. Until then, an old worker may answer them.
+    checks_begin: Option<Duration>,
+    /// The last [`super::HeldRuns::refresh_count`].
+    refresh_count: u64,
+    /// Whether the engine knows about an owed restart.
+    is_restart_requested: bool,
 }
 
 impl TrackedService {
@@ -82,6 +90,10 @@ impl TrackedService {
             exports: Vec::new(),
             is_published: false,
             wants_since: None,
+            healthy_since: None,
+            checks_begin: None,
+            refresh_count: 0,
+            is_restart_requested: false,
         }
     }
 
@@ -90,14 +102,20 @@ impl TrackedService {
     }
 
     /// Takes what a new graph declares.
-    pub(super) fn declare(&mut self, service: Service, me: &HostName) {
+    pub(super) fn declare(&mut self, service: Service, is_new_site: bool, me: &HostName) {
         if self.service == service && !self.is_revised {
             return;
         }
-        self.record.lock.clone_from(&service.lock);
+        // A renamed lock is another lock, and the host has not failed under it.
+        if std::mem::replace(&mut self.record.lock, service.lock.clone()) != service.lock
+            && let Some(turn) =
+                self.record.turn.as_mut().filter(|turn| turn.stage == TurnStage::Failed)
+        {
+            turn.was_healthy = false;
+        }
         let is_new_change = self.record.wanted_parts != service.definitions.parts;
         if is_new_change {
-            self.replace_wanted(&service);
+            self.replace_wanted(&service, is_new_site);
         }
 
         let record = &mut self.record;
@@ -108,28 +126,37 @@ impl TrackedService {
         self.service = service;
         if !self.is_outdated && record.running.is_some() {
             record.running = Some(self.service.definitions.clone());
+            record.site_changes.clear();
         }
         self.compare(me);
     }
 
-    fn replace_wanted(&mut self, service: &Service) {
+    fn replace_wanted(&mut self, service: &Service, is_new_site: bool) {
         // Files that no restart has loaded are unproven, however healthy the old service is.
         if self.has_unloaded_parts() {
-            self.note_failure();
+            self.record.note_failure();
         }
 
         let record = &mut self.record;
-        record.wanted_parts.clone_from(&service.definitions.parts);
+        let parts = &service.definitions.parts;
+        let before = std::mem::replace(&mut record.wanted_parts, parts.clone());
+        if is_new_site && service.lock.is_some() {
+            let names = before.keys().chain(parts.keys());
+            let changed = names.filter(|name| before.get(*name) != parts.get(*name));
+            record.site_changes.extend(changed.cloned());
+        }
+        self.healthy_since = None;
         if let Some(turn) = &mut record.turn {
             turn.covers_wanted = false;
         }
 
         let digest = &service.public_digest;
         let earlier = &mut record.wanted_before;
-        let wanted = match earlier.iter().position(|change| change.digest == *digest) {
+        let mut wanted = match earlier.iter().position(|change| change.digest == *digest) {
             Some(at) => earlier.remove(at),
             None => ServiceChange { digest: digest.clone(), ..ServiceChange::default() },
         };
+        wanted.neutral_digest.clone_from(&service.neutral_digest);
         let replaced = std::mem::replace(&mut record.wanted, wanted);
         if !replaced.deploys.is_empty() && replaced.digest != *digest {
             earlier.push(replaced);
@@ -254,10 +281,49 @@ impl TrackedService {
         let is_covered = self.record.turn.as_ref().is_some_and(|turn| turn.covers_wanted);
         let Some(role) = self.service.parts.get(id).filter(|_| !is_covered) else { return false };
         let follows = role.follows_others && (self.is_outdated || id.kind() == UNDO);
-        let is_reloaded = role.is_reloaded && self.record.can_reload;
+        // A reload waits only for what a new site has changed.
+        let site_changes = &self.record.site_changes;
+        let is_from_site =
+            || (follows && !site_changes.is_empty()) || site_changes.contains(&id.to_string());
         self.record.running.is_some()
-            && !is_reloaded
             && (follows || self.changed.binary_search(id).is_ok())
+            && (!self.is_reloaded(id) || is_from_site())
+    }
+
+    fn is_reloaded(&self, part: &ResourceId) -> bool {
+        self.record.can_reload && self.service.parts.get(part).is_some_and(|role| role.is_reloaded)
+    }
+
+    /// Whether a run waits for the next turn.
+    pub(super) fn needs_turn(&self, host: HostView<'_>) -> bool {
+        self.stage() != Some(TurnStage::Changing)
+            && (host.held.asks_to_interrupt(&self.id) || self.waiting_parts(host).next().is_some())
+    }
+
+    /// Whether the next turn needs no drain.
+    pub(super) fn only_reloads(&self, host: HostView<'_>) -> bool {
+        self.record.can_reload
+            && !host.held.asks_to_interrupt(&self.id)
+            && self.waiting_parts(host).all(|part| self.is_reloaded(part))
+    }
+
+    /// Whether the next turn of this service would have to wait for the lock of `other`.
+    pub(super) fn brings_along(&self, other: &TrackedService, host: HostView<'_>) -> bool {
+        let notifiers = &other.service.notifiers;
+        let is_triggered = |part: &ResourceId| *part == other.id || notifiers.contains(part);
+        if other.service.is_command
+            && (notifiers.contains(&self.id) || self.waiting_parts(host).any(is_triggered))
+        {
+            return true;
+        }
+        let is_held = other.service.is_command && host.held.changes().contains(&other.id);
+        (is_held || host.held.asks_to_interrupt(&other.id)) && self.depends_on(&other.subject())
+    }
+
+    /// Whether the subject is this service, or a resource before it.
+    pub(super) fn depends_on(&self, subject: &Subject) -> bool {
+        let Subject::Resource(id) = subject else { return false };
+        *id == self.id || self.service.definitions.needs.contains(&id.to_string())
     }
 
     /// Whether the service can be restarted for a repair or a collected value, while its change
@@ -265,9 +331,29 @@ impl TrackedService {
     pub(super) fn can_restart_without_change(&self, host: HostView<'_>) -> bool {
         let name = self.id.to_string();
         let own = self.service.definitions.parts.get(&name);
-        host.held.asks_to_interrupt(&self.id)
+        !self.service.is_command
+            && host.held.asks_to_interrupt(&self.id)
             && self.in_effect().parts.get(&name) == own
-            && self.waiting_parts(host).next().is_some()
+            && (!self.is_outdated || self.waiting_parts(host).next().is_some())
+    }
+
+    /// Rule 6: whether the service is down anyway, so that its turn can take nothing away. A probe
+    /// alone does not show that, because it may test a cluster that needs this member.
+    pub(super) fn needs_fix(&self, host: HostView<'_>) -> bool {
+        let is_broken = |turn: &Turn| turn.was_healthy && !turn.has_recovered;
+        self.condition(host) == Condition::Unhealthy
+            && (!self.exports.is_empty() || self.record.turn.as_ref().is_some_and(is_broken))
+    }
+
+    /// When something may change without an event.
+    pub(super) fn timers(&self) -> impl Iterator<Item = Duration> {
+        let head_start = self.wants_since.map(|since| since + HEAD_START);
+        let proof = self.healthy_since.map(|since| since + self.service.probe_timeout);
+        [head_start, proof, self.checks_begin].into_iter().flatten()
+    }
+
+    pub(super) fn checks(&self) -> &[ResourceId] {
+        &self.checks
     }
 
     pub(super) fn is_outdated(&self) -> bool {
@@ -295,7 +381,11 @@ impl TrackedService {
                 _ => {}
             }
         }
-        if progress == Progress::Applied && self.waiting_parts(host).next().is_some() {
+        let mut held = host.held.changes().iter();
+        let has_work_left = self.record.owes_restart
+            || self.waiting_parts(host).next().is_some()
+            || held.any(|id| self.service.notifiers.contains(id));
+        if progress == Progress::Applied && has_work_left {
             return Progress::Postponed;
         }
         progress
@@ -308,7 +398,7 @@ impl TrackedService {
         for check in own.chain(self.exports.iter().map(|(_, check)| check)) {
             match (host.health(check), host.run_state(check)) {
                 (CheckHealth::Unhealthy, _) | (CheckHealth::Unmonitored, RunState::Failed) => {
-                    return Condition::Sick;
+                    return Condition::Unhealthy;
                 }
                 (CheckHealth::Healthy | CheckHealth::Confirmed, _) => {}
                 (CheckHealth::Unmonitored, state)
@@ -321,9 +411,14 @@ impl TrackedService {
         condition
     }
 
-    /// Whether an interruption could cost requests. A service in doubt counts as serving.
-    pub(super) fn may_serve(&self, host: HostView<'_>) -> bool {
-        self.record.has_worked && self.condition(host) != Condition::Sick
+    /// Whether an interruption could cost requests. A service in doubt counts as healthy.
+    pub(super) fn may_be_healthy(&self, host: HostView<'_>) -> bool {
+        self.record.has_worked && self.condition(host) != Condition::Unhealthy
+    }
+
+    /// A service that the agent has adopted gets its exports only with its first restart.
+    pub(super) fn may_be_listed(&self) -> bool {
+        !self.exports.is_empty() && (self.is_published || self.record.running.is_some())
     }
 
     pub(super) fn exports(&self) -> Vec<Address> {
@@ -337,7 +432,7 @@ impl TrackedService {
     /// Whether a failed turn holds the other hosts back.
     pub(super) fn has_failed_turn(&self) -> bool {
         let turn = self.record.turn.as_ref();
-        turn.is_some_and(|turn| turn.stage == TurnStage::Failed && turn.was_serving)
+        turn.is_some_and(|turn| turn.stage == TurnStage::Failed && turn.was_healthy)
     }
 
     pub(super) fn keeps_lock(&self) -> bool {
@@ -360,16 +455,22 @@ impl TrackedService {
     /// Begins a turn. One that follows an unfinished turn keeps the lock as that one would have.
     pub(super) fn begin_turn(&mut self, stage: TurnStage, has_change: bool, host: HostView<'_>) {
         // A change that is replaced before it has passed must not go further either.
-        let is_replaced =
-            has_change && self.record.turn.as_ref().is_some_and(|turn| !turn.covers_wanted);
-        if is_replaced && self.condition(host) != Condition::Healthy {
-            self.note_failure();
+        if has_change && self.record.probation.as_ref().is_some_and(|own| own.suspicion.is_some()) {
+            self.fail_late();
+        }
+        let tried = self.record.turn.as_ref().and_then(|turn| turn.change.as_ref());
+        let is_replaced = tried.is_some_and(|tried| tried.digest != self.record.wanted.digest);
+        if has_change && is_replaced && self.condition(host) != Condition::Healthy {
+            self.record.note_failure();
+        }
+        if has_change && self.record.probation.is_some() && self.is_outdated {
+            self.record.probation = None;
         }
 
         let earlier = self.record.turn.take();
-        let serves = self.may_serve(host) || self.service.is_command;
+        let is_healthy = self.may_be_healthy(host) || self.service.is_command;
         let mut excused = BTreeSet::new();
-        for check in self.checks.iter().filter(|_| serves) {
+        for check in self.checks.iter().filter(|_| is_healthy) {
             let has_failed = host.health(check) == CheckHealth::Unmonitored
                 && host.run_state(check) == RunState::Failed;
             if has_failed || host.health(check) == CheckHealth::Unhealthy {
@@ -377,13 +478,14 @@ impl TrackedService {
             }
         }
 
-        let mut turn = Turn { excused, ..Turn::new(stage, serves) };
+        let mut turn = Turn { excused, ..Turn::new(stage, is_healthy) };
         if let Some(earlier) = earlier {
-            turn.was_serving |= earlier.was_serving;
+            turn.was_healthy |= earlier.was_healthy;
             turn.change = earlier.change;
+            turn.interruptions = earlier.interruptions;
             turn.covers_wanted = earlier.covers_wanted;
             // A check that the earlier turn has broken is no old failure.
-            if earlier.was_serving {
+            if earlier.was_healthy {
                 turn.excused = earlier.excused;
             }
         }
@@ -395,20 +497,26 @@ impl TrackedService {
             }
         }
         self.record.turn = Some(turn);
+        self.checks_begin = None;
+        self.healthy_since = None;
         self.is_revised = true;
         self.note_change(host);
     }
 
     /// Whether a turn may have written parts that no restart has loaded.
-    fn has_unloaded_parts(&self) -> bool {
+    pub(super) fn has_unloaded_parts(&self) -> bool {
         let running = self.record.running.as_ref();
         running.is_some_and(|running| running.parts.values().any(String::is_empty))
     }
 
-    /// The effect that lets an opened turn begin.
-    pub(super) fn permit(&self) -> TurnEffect {
+    /// Begins the turn that the service has waited for.
+    pub(super) fn open_turn(&mut self, has_change: bool, host: HostView<'_>) -> Option<TurnEffect> {
+        let is_reload = self.only_reloads(host);
+        self.begin_turn(TurnStage::Changing, has_change, host);
+        self.record.turn.as_mut()?.is_reload = is_reload;
+
         let probes = if self.record.has_worked { self.judging_probes() } else { Vec::new() };
-        TurnEffect::Open { service: self.id.clone(), probes }
+        (!is_reload).then(|| TurnEffect::Open { service: self.id.clone(), probes })
     }
 
     /// Lets the lock of an earlier agent stay until the service has passed its checks.
@@ -419,53 +527,31 @@ impl TrackedService {
         }
     }
 
-    /// An operator has released the host, so its failures hold nobody back any more.
-    pub(super) fn forgive(&mut self) {
-        self.record.failures.clear();
-        if let Some(turn) = &mut self.record.turn {
-            turn.was_serving = false;
-            turn.is_forgiven = true;
-        }
-        self.is_revised = true;
-    }
-
     /// Notes under which deploys the host wants its change, and tells the turn.
     fn note_change(&mut self, host: HostView<'_>) {
         let record = &mut self.record;
         if let Some(deploy) = host.around.deploy().filter(|id| !record.wanted.deploys.contains(id))
         {
             record.wanted.add_deploy(deploy);
+            let failed = record.failures.iter_mut().map(|failure| &mut failure.change);
+            let watched = record.probation.iter_mut().map(|probation| &mut probation.change);
+            for change in failed.chain(watched).filter(|own| own.digest == record.wanted.digest) {
+                change.add_deploy(deploy);
+            }
             self.is_revised = true;
         }
 
-        let is_new = record.passed.as_ref().is_none_or(|old| old.digest != record.wanted.digest);
-        let change = is_new.then_some(&record.wanted);
+        let change = record.new_change().cloned();
         if let Some(turn) = &mut record.turn
             && turn.covers_wanted
-            && turn.change.as_ref() != change
+            && turn.change != change
         {
-            turn.change = change.cloned();
+            turn.change = change;
             self.is_revised = true;
             if turn.stage == TurnStage::Failed {
-                self.note_failure();
+                self.record.note_failure();
             }
         }
-    }
-
-    fn note_failure(&mut self) {
-        let record = &mut self.record;
-        let Some(Turn { change: Some(change), was_serving, is_forgiven: false, .. }) = &record.turn
-        else {
-            return;
-        };
-
-        let mut failure = FailedChange { change: change.clone(), was_serving: *was_serving };
-        for old in record.failures.extract_if(.., |old| old.change.digest == change.digest) {
-            failure.was_serving |= old.was_serving;
-            old.change.deploys.into_iter().for_each(|deploy| failure.change.add_deploy(deploy));
-        }
-        record.failures.push(failure);
-        record.failures.drain(..record.failures.len().saturating_sub(CHANGES_MAX));
     }
 
     fn enter(&mut self, stage: TurnStage) {
@@ -475,25 +561,26 @@ impl TrackedService {
         }
     }
 
-    /// Follows the runs and checks. `is_away` says that a reboot or maintenance is under way.
+    /// Follows the runs and checks.
     pub(super) fn settle(
         &mut self,
+        now: Duration,
         gate: &mut Gate,
         host: HostView<'_>,
-        is_away: bool,
     ) -> Option<TurnEffect> {
         self.note_change(host);
-        if let Some(can_reload) = host.held.can_reload(&self.id)
-            && can_reload != self.record.can_reload
-        {
-            self.record.can_reload = can_reload;
-            self.is_revised = true;
+        self.follow_runs(host);
+        self.forget_old_failures(host);
+        if self.record.owes_restart && !std::mem::replace(&mut self.is_restart_requested, true) {
+            // A migration may be half done, and a restart may be what ends the agent each time.
+            let interruptions = self.record.turn.as_ref().map_or(0, |turn| turn.interruptions);
+            let needs_operator = self.service.is_command || interruptions > 1;
+            return Some(TurnEffect::Repeat { service: self.id.clone(), needs_operator });
         }
 
         let progress = self.progress(host);
         let mut edited_probes = Vec::new();
-        let has_run = matches!(progress, Progress::Applied | Progress::Broken);
-        if has_run
+        if progress == Progress::Applied
             && (self.is_outdated || (self.record.has_worked && self.record.running.is_none()))
         {
             for (check, fields) in &self.service.definitions.checks {
@@ -504,29 +591,67 @@ impl TrackedService {
             self.replace_record(host);
         }
 
+        // A unit that cannot reload after all needs another turn, with a drain.
+        let is_reload = self.record.turn.as_ref().is_some_and(|turn| turn.is_reload);
+        let is_stuck = is_reload && host.held.asks_to_interrupt(&self.id);
         match self.stage() {
-            Some(TurnStage::Changing) if progress == Progress::Busy => None,
-            Some(TurnStage::Away) if is_away => None,
+            Some(TurnStage::Changing) if progress == Progress::Busy && !is_stuck => None,
+            Some(TurnStage::Away)
+                if gate.is_host_away() || gate.has_asked(&Subject::Maintenance) =>
+            {
+                None
+            }
             Some(TurnStage::Changing | TurnStage::Away) => {
                 gate.end(&self.subject());
                 self.enter(TurnStage::Checking);
                 if !self.record.has_worked && !self.service.is_command {
                     self.record.turn = None;
-                    return Some(TurnEffect::Recheck {
-                        service: self.id.clone(),
-                        checks: self.checks.clone(),
-                    });
+                    let checks = self.checks.clone();
+                    return Some(TurnEffect::Recheck { service: self.id.clone(), checks });
                 }
-                let checks = self.judging_checks().cloned().collect();
-                Some(TurnEffect::Prove { service: self.id.clone(), checks })
+                let delay = if is_reload { self.service.probe_interval } else { Duration::ZERO };
+                self.checks_begin = Some(now + delay);
+                self.begin_checks(now)
             }
             _ if !edited_probes.is_empty() => Some(TurnEffect::RunAgain(edited_probes)),
-            Some(TurnStage::Checking | TurnStage::Failed) => self.judge(progress, gate, host),
+            Some(TurnStage::Checking | TurnStage::Failed) => {
+                self.begin_checks(now).or_else(|| self.judge(now, progress, gate, host))
+            }
             None => {
-                self.adopt(progress, host);
-                None
+                self.adopt(now, progress, host);
+                self.follow_probation(host)
             }
         }
+    }
+
+    fn follow_runs(&mut self, host: HostView<'_>) {
+        if let Some(can_reload) = host.held.can_reload(&self.id)
+            && can_reload != self.record.can_reload
+        {
+            self.record.can_reload = can_reload;
+            self.is_revised = true;
+        }
+
+        let count = host.held.refresh_count(&self.id);
+        if std::mem::replace(&mut self.refresh_count, count) >= count {
+            return;
+        }
+        if std::mem::take(&mut self.is_restart_requested) {
+            self.record.owes_restart = false;
+            self.is_revised = true;
+        }
+        // Outside a turn, the checks may still show what an operator had put in place by hand.
+        if self.stage() != Some(TurnStage::Changing) && self.record.wanted_failure().is_some() {
+            self.record.must_stay_healthy = true;
+            self.healthy_since = None;
+            self.is_revised = true;
+        }
+    }
+
+    fn begin_checks(&mut self, now: Duration) -> Option<TurnEffect> {
+        self.checks_begin.take_if(|begin| *begin <= now)?;
+        let checks = self.judging_checks().cloned().collect();
+        Some(TurnEffect::Prove { service: self.id.clone(), checks })
     }
 
     /// The service has run with the wanted definitions, or has needed no run for them.
@@ -539,23 +664,42 @@ impl TrackedService {
             turn.covers_wanted = true;
         }
         self.is_outdated = false;
+        self.record.site_changes.clear();
         self.note_change(host);
         self.compare(host.name);
     }
 
-    fn judge(&mut self, progress: Progress, gate: &Gate, host: HostView<'_>) -> Option<TurnEffect> {
-        let has_passed = self.verdict(progress, gate, host)?;
-        if has_passed {
-            self.record.turn = None;
-            self.is_revised = true;
-            self.adopt(progress, host);
+    fn judge(
+        &mut self,
+        now: Duration,
+        progress: Progress,
+        gate: &Gate,
+        host: HostView<'_>,
+    ) -> Option<TurnEffect> {
+        let is_healthy = self.condition(host) == Condition::Healthy;
+        if let Some(turn) = self.record.turn.as_mut().filter(|turn| turn.stage == TurnStage::Failed)
+        {
+            self.is_revised |= is_healthy && !turn.has_recovered;
+            turn.has_recovered |= is_healthy;
+        }
+
+        if self.verdict(progress, gate, host)? {
+            // A turn that an earlier agent has left unfinished goes on with the next one.
+            let tried = self.record.turn.as_ref().and_then(|turn| turn.change.as_ref());
+            let is_unfinished = tried.is_some_and(|own| own.digest == self.record.wanted.digest)
+                && self.needs_turn(host);
+            if is_unfinished && !host.held.is_paused() {
+                return None;
+            }
+            self.end_turn(host);
+            self.adopt(now, progress, host);
             return Some(TurnEffect::Finished);
         }
         if self.stage() == Some(TurnStage::Failed) {
             return None;
         }
         self.enter(TurnStage::Failed);
-        self.note_failure();
+        self.record.note_failure();
         Some(TurnEffect::Finished)
     }
 
@@ -565,6 +709,10 @@ impl TrackedService {
             Progress::Busy => return None,
             Progress::Stuck | Progress::Broken => return Some(false),
             Progress::Postponed | Progress::Applied => {}
+        }
+
+        if self.checks_begin.is_some() {
+            return None;
         }
 
         let mut is_decided = true;
@@ -592,28 +740,23 @@ impl TrackedService {
     }
 
     /// Notes that the service works outside a turn.
-    fn adopt(&mut self, progress: Progress, host: HostView<'_>) {
-        let can_work = !self.service.is_command && !self.service.stays_stopped;
-        if !can_work || self.condition(host) != Condition::Healthy {
+    fn adopt(&mut self, now: Duration, progress: Progress, host: HostView<'_>) {
+        if self.service.stays_stopped || self.condition(host) != Condition::Healthy {
+            self.healthy_since = None;
             return;
         }
-        if !self.record.has_worked {
+        if !self.record.has_worked && !self.service.is_command {
             self.record.has_worked = true;
             self.is_revised = true;
         }
         if progress != Progress::Applied {
+            self.healthy_since = None;
             return;
         }
-        if self.record.running.is_none() {
+        if self.record.running.is_none() && !self.service.is_command {
             self.replace_record(host);
         }
-
-        let record = &mut self.record;
-        if record.passed.as_ref() != Some(&record.wanted) {
-            record.failures.retain(|failure| !failure.change.is_same(&record.wanted));
-            record.passed = Some(record.wanted.clone());
-            self.is_revised = true;
-        }
+        self.note_pass(now, host);
     }
 
     /// Follows whether the exports are in the store. The publisher's own view wavers with each
@@ -631,38 +774,46 @@ impl TrackedService {
     }
 
     /// Whether other hosts can rely on this one.
-    pub(super) fn serves(&self, host: HostView<'_>) -> bool {
+    pub(super) fn is_healthy(&self, host: HostView<'_>) -> bool {
         let is_interrupted = matches!(self.stage(), Some(TurnStage::Changing | TurnStage::Away));
         self.is_published && !is_interrupted && self.condition(host) == Condition::Healthy
     }
 
-    /// `None` for a service on which no other host can rely.
+    /// `None` for a service without a lock.
     pub(super) fn standing(&self, host: HostView<'_>) -> Option<ServiceStanding> {
-        if self.service.is_command || self.service.stays_stopped {
-            return None;
-        }
-        let standing = recorded_standing(&self.record)?;
         Some(ServiceStanding {
-            serves: self.serves(host),
+            is_healthy: self.service.is_command || self.is_healthy(host),
             keeps_lock: self.has_failed_turn(),
-            ..standing
+            is_command: self.service.is_command,
+            is_lost: self.service.stays_stopped,
+            ..self.record.standing()?
         })
     }
 
-    /// The resources that fail while the service is sick.
-    pub(super) fn symptoms(&self) -> BTreeSet<String> {
-        let mut names: BTreeSet<String> = self.checks.iter().map(ToString::to_string).collect();
-        names.insert(self.id.to_string());
-        names
-    }
-}
+    /// `None` for a service without a lock.
+    pub(super) fn report(&self, host: HostView<'_>) -> Option<ServiceReport> {
+        let lock = self.service.lock.clone()?;
+        let mut report = ServiceReport {
+            is_held: host.locker?.stored().is_some_and(|claim| claim.locks.contains(&lock)),
+            lock,
+            has_failed: self.has_failed_turn(),
+            serves: self.is_healthy(host),
+            has_exports: !self.exports.is_empty(),
+            probe_timeout_seconds: self.service.probe_timeout.as_secs(),
+            ..ServiceReport::default()
+        };
+        if self.record.has_worked && !self.may_be_healthy(host) {
+            report.symptoms.extend(self.checks.iter().chain([&self.id]).map(ToString::to_string));
+        }
 
-/// What the record alone says about a service.
-pub(super) fn recorded_standing(record: &ServiceRecord) -> Option<ServiceStanding> {
-    Some(ServiceStanding {
-        lock: record.lock.clone()?,
-        passed: record.passed.clone(),
-        failures: record.failures.clone(),
-        ..ServiceStanding::default()
-    })
+        // A host that tries a stopped change again may still end the stop.
+        let is_trying = self.wants_since.is_some()
+            || matches!(self.stage(), Some(TurnStage::Changing | TurnStage::Checking));
+        if let Some(failure) =
+            self.record.wanted_failure().filter(|own| own.was_healthy && !is_trying)
+        {
+            report.stopped_deploys.clone_from(&failure.change.deploys);
+        }
+        Some(report)
+    }
 }

@@ -1,23 +1,28 @@
-//! Decides when a host may change a service. A *turn* is: take the lock, drain, change the files,
-//! restart, pass the probes, publish, release.
+//! Decides when a host may change a service. A *turn* is: take the locks, drain, change the files,
+//! restart, pass the probes, publish, release. A reload for a new site takes one without the drain.
+//!
+//! Three facts hold other hosts back. A running *turn* holds back all of them, for a bounded time.
+//! A host that is *out*, for maintenance or after a failed turn, holds back those that still work.
+//! A *stopped* change holds back only that change.
 //!
 //! 1. Exports and probes follow the record of a service, until a restart has replaced it.
 //! 2. A host takes its turn before it changes the service. Until then, the old files stay.
-//! 3. A host takes only that service's lock, and keeps it until its exports are in the store.
-//! 4. A host with a published export restarts only while another host of that lock serves. Sick
-//!    hosts go first.
-//! 5. A change that has failed on a healthy host goes no further, and that host keeps the lock. A
-//!    change that has not passed anywhere is tried on one sick host at most.
-//! 6. Nothing blocks the cure. A host whose turn has failed takes a new one for new definitions,
-//!    one that is cut off needs none, one that waits as the last backend keeps no lock, and rules
-//!    4 and 5 apply only where the service has worked.
+//! 3. A turn takes all its locks at once, also that of a migration of the same change. It never
+//!    waits for another lock, a fix or a person.
+//! 4. A healthy host takes its turn only while no other host is out. With a `while` export, it also
+//!    needs another healthy host. Unhealthy hosts go first.
+//! 5. A change is stopped when it breaks a healthy host, in its turn or while another host still
+//!    lacks it. One that has not passed anywhere is tried on one unhealthy host at most.
+//! 6. Nothing blocks a fix. A host whose export is withdrawn, or that a change has broken, need not
+//!    wait for one that is out. A host that is cut off needs no turn, and rules 4 and 5 apply only
+//!    where the service has worked.
 //!
 //! Rule 1 does not delay the removal of an export or of a recipient. Under rule 2, new resources
-//! that are ordered after a waiting service wait too. A reload needs no turn. Drift and collected
-//! files are written at once, and only their restart waits.
+//! that are ordered after a waiting service wait too. Drift and collected files are written at
+//! once, and only their restart waits.
 //!
 //! A host releases the lock when its probes have passed `rise` times, not counting a probe that was
-//! already failing while the host served. A stopped service starts from the files that it has.
+//! already failing while the host was healthy. A stopped service starts from the files that it has.
 //! Where the service has never worked, the host holds the lock only for the restart.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,20 +31,20 @@ use std::time::Duration;
 use super::RecordedProbes;
 use super::declared::{self, Service};
 use super::gate::{DrainReport, Gate, Subject};
-use super::locker::Demand;
-use super::record::{self, RecordedExport, ServiceRecord, ServiceRecords, TurnStage};
-use super::rules::{LockPeers, TurnWait};
-use super::tracked::{Condition, TrackedService, recorded_standing};
+use super::locker::{Demand, LockWish};
+use super::record::{RecordedExport, SavedServices, ServiceRecord, ServiceRecords, TurnStage};
+use super::rules::{LockPeers, TurnPlan, TurnRules, TurnWait};
+use super::tracked::TrackedService;
 use super::view::HostView;
 use quorate_base::ident::{HostName, ResourceId};
 use quorate_exchange::exchange::Address;
 use quorate_exchange::gate::backends::Backends;
-use quorate_exchange::locks::{Names, Wait};
-use quorate_exchange::turns::{ServiceReport, TurnReport};
+use quorate_exchange::locks::{HostStanding, Names, ServiceStanding, Wait};
+use quorate_exchange::turns::TurnReport;
 use quorate_resources::graph::Graph;
 
-/// How long a serving host lets a sick one reach the queue first.
-const HEAD_START: Duration = Duration::from_secs(1);
+/// How many other hosts a report names. Every waiting deploy reads all reports.
+const NEEDED_HOSTS_MAX: usize = 8;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum TurnEffect {
@@ -48,7 +53,7 @@ pub(super) enum TurnEffect {
         service: ResourceId,
         probes: Vec<ResourceId>,
     },
-    /// The interruption is over. Each probe must now pass `rise` times within its `timeout`.
+    /// The change is made. Each probe must now pass `rise` times within its `timeout`.
     Prove {
         service: ResourceId,
         checks: Vec<ResourceId>,
@@ -58,8 +63,15 @@ pub(super) enum TurnEffect {
         service: ResourceId,
         checks: Vec<ResourceId>,
     },
+    /// The next result of each check must show whether the service is still unhealthy.
+    StartOver(Vec<ResourceId>),
     /// These probes have run with the fields of the record, and must run with their own.
     RunAgain(Vec<ResourceId>),
+    /// The service owes a restart. With `needs_operator`, it fails until somebody retries it.
+    Repeat {
+        service: ResourceId,
+        needs_operator: bool,
+    },
     /// A turn has passed or failed.
     Finished,
     Drained(DrainReport),
@@ -79,8 +91,9 @@ pub(super) struct TurnRestrictions {
 #[derive(Default)]
 pub(super) struct Turns {
     services: BTreeMap<ResourceId, TrackedService>,
-    /// The records of services that are not in the graph, which may be incomplete.
-    unmatched: ServiceRecords,
+    /// What is saved besides the records of those: the records of services that the graph lacks
+    /// while it may be incomplete, and the failures of services that the host has lost.
+    rest: SavedServices,
     /// The exports with `while` as the site declares them, and the addresses of all others.
     declared: Backends,
     other_exports: BTreeSet<Address>,
@@ -102,23 +115,33 @@ pub(super) struct Turns {
 }
 
 impl Turns {
-    /// Goes on from what [`Turns::unsaved`] has returned to an earlier agent.
-    pub(super) fn recall(saved: &[u8]) -> Self {
-        let unmatched = record::decode(saved);
-        Turns { unmatched, saved: (!saved.is_empty()).then(|| saved.to_vec()), ..Turns::default() }
+    pub(super) fn recall(saved: &[u8], boot: &str, interrupted: &BTreeSet<ResourceId>) -> Self {
+        let mut rest = SavedServices::decode(saved);
+        // After a reboot, each service has started from the files that it has.
+        if std::mem::replace(&mut rest.boot, boot.to_owned()) == boot {
+            // A unit finds out by itself that it is older than its files.
+            for id in interrupted.iter().filter(|id| id.kind() != "svc") {
+                if let Some(record) = rest.services.get_mut(&id.to_string()) {
+                    record.note_interruption();
+                }
+            }
+        }
+        Turns { rest, saved: (!saved.is_empty()).then(|| saved.to_vec()), ..Turns::default() }
     }
 
     /// The records, if they have changed since the last call. `Some(None)` means that there are
     /// none.
     pub(super) fn unsaved(&mut self) -> Option<Option<Vec<u8>>> {
-        if !std::mem::take(&mut self.is_unsaved) {
+        // Only an agent without records takes its failures from the store, so that comes first.
+        let awaits_store = self.saved.is_none() && self.inherited.is_none() && self.has_locks();
+        if awaits_store || !std::mem::take(&mut self.is_unsaved) {
             return None;
         }
-        let mut records = self.unmatched.clone();
+        let mut all = self.rest.clone();
         for tracked in self.services.values() {
-            records.insert(tracked.id.to_string(), tracked.record.clone());
+            all.services.insert(tracked.id.to_string(), tracked.record.clone());
         }
-        let bytes = (!records.is_empty()).then(|| record::encode(records));
+        let bytes = (!all.is_empty()).then(|| all.encode());
         (std::mem::replace(&mut self.saved, bytes) != self.saved).then(|| self.saved.clone())
     }
 
@@ -130,27 +153,27 @@ impl Turns {
     }
 
     /// Takes the services of a graph that is about to run.
-    pub(super) fn declare_graph(&mut self, graph: &Graph, me: &HostName) {
-        let services = declared::services(graph, &self.declared);
+    pub(super) fn declare_graph(&mut self, graph: &Graph, is_new_site: bool, me: &HostName) {
+        let services = declared::services(graph, &self.declared, me);
         self.has_graph = true;
         for (id, gone) in self.services.extract_if(.., |id, _| !services.contains_key(id)) {
-            self.unmatched.insert(id.to_string(), gone.record);
+            self.rest.services.insert(id.to_string(), gone.record);
             self.is_revised = true;
         }
         let names: BTreeSet<String> = services.keys().map(ToString::to_string).collect();
         for (id, service) in services {
             let tracked = self.services.entry(id.clone()).or_insert_with(|| {
-                let record = take_record(&mut self.unmatched, &id, &service, &names, me);
+                let record = take_record(&mut self.rest.services, &id, &service, &names, me);
                 TrackedService::new(id, record)
             });
-            tracked.declare(service, me);
+            tracked.declare(service, is_new_site, me);
         }
     }
 
     /// Whether neither [`Turns::settle`] nor [`Turns::step`] has anything to decide.
     pub(super) fn is_unused(&self) -> bool {
         self.services.is_empty()
-            && self.unmatched.is_empty()
+            && self.rest.is_empty()
             && self.declared.is_empty()
             && !self.is_revised
     }
@@ -184,17 +207,20 @@ impl Turns {
     }
 
     /// Follows the runs and the checks: replaces records, and ends the stages of turns.
-    pub(super) fn settle(&mut self, gate: &mut Gate, host: HostView<'_>) -> Vec<TurnEffect> {
+    pub(super) fn settle(
+        &mut self,
+        now: Duration,
+        gate: &mut Gate,
+        host: HostView<'_>,
+    ) -> Vec<TurnEffect> {
         self.follow_store(host);
-        if self.has_graph && host.around.is_graph_whole() && !self.unmatched.is_empty() {
-            self.unmatched.clear();
-            self.is_revised = true;
+        if self.has_graph && host.around.is_graph_whole() {
+            self.follow_lost_services(host);
         }
 
-        let is_away = gate.is_host_away();
         let mut effects = Vec::new();
         for tracked in self.services.values_mut() {
-            effects.extend(tracked.settle(gate, host, is_away));
+            effects.extend(tracked.settle(now, gate, host));
         }
         for effect in &effects {
             if matches!(effect, TurnEffect::Finished | TurnEffect::Recheck { .. }) {
@@ -204,11 +230,18 @@ impl Turns {
         effects
     }
 
-    /// Takes over the locks of an earlier agent, and what an operator has released.
+    /// Takes over what an earlier agent has left in the store, and what an operator has released.
     fn follow_store(&mut self, host: HostView<'_>) {
         let Some((locker, table)) = host.locker.and_then(|own| Some((own, own.table()?))) else {
             return;
         };
+        if self.inherited.is_none() && self.saved.is_none() {
+            // The agent may have been reinstalled after a failure.
+            for stored in table.standings.get(host.name).into_iter().flat_map(|own| &own.services) {
+                self.rest.keep_failures(&stored.lock, stored.failures.iter().chain(&stored.trying));
+                self.is_revised = true;
+            }
+        }
         let held = || locker.stored().map(|claim| claim.locks.clone()).unwrap_or_default();
         let inherited = self.inherited.get_or_insert_with(held);
         if self.has_graph && host.around.is_graph_whole() && !inherited.is_empty() {
@@ -225,10 +258,38 @@ impl Turns {
         {
             self.overrides.clone_from(&pass.locks);
             if pass.locks.is_empty() {
-                self.services.values_mut().for_each(TrackedService::forgive);
-                self.unmatched.values_mut().for_each(|record| record.failures.clear());
+                self.services.values_mut().for_each(|tracked| tracked.record.forgive());
+                self.rest.services.values_mut().for_each(ServiceRecord::forgive);
+                self.rest.failures.clear();
+                self.is_revised = true;
             }
         }
+    }
+
+    /// A change stays stopped when its service leaves the host, and when it returns.
+    fn follow_lost_services(&mut self, host: HostView<'_>) {
+        if self.rest.is_empty() {
+            return;
+        }
+        let before = self.rest.failures.clone();
+        for record in std::mem::take(&mut self.rest.services).into_values() {
+            if let Some(lock) = &record.lock {
+                self.rest.keep_failures(lock, record.failures.iter().chain(&record.trying()));
+            }
+            self.is_revised = true;
+        }
+
+        self.rest.failures.retain(|lock, failures| {
+            let has_lock = |own: &&mut TrackedService| own.service.lock.as_ref() == Some(lock);
+            let heirs = self.services.values_mut().filter(has_lock);
+            if let Some(heir) = heirs.min_by_key(|own| own.service.is_command) {
+                heir.inherit_failures(std::mem::take(failures));
+            } else if let Some(peers) = LockPeers::of(lock, host) {
+                failures.retain(|failure| !peers.have_left_behind(&failure.change));
+            }
+            !failures.is_empty()
+        });
+        self.is_revised |= self.rest.failures != before;
     }
 
     /// Asks for the turns that are needed, advances their drains, and opens those that may begin.
@@ -238,21 +299,9 @@ impl Turns {
         gate: &mut Gate,
         host: HostView<'_>,
     ) -> Vec<TurnEffect> {
-        for tracked in self.services.values_mut() {
-            if tracked.stage() == Some(TurnStage::Changing) {
-                continue;
-            }
-            let needs_turn = host.held.asks_to_interrupt(&tracked.id)
-                || tracked.waiting_parts(host).next().is_some();
-            if needs_turn && !host.held.is_paused() && !host.held.is_ending() {
-                tracked.wants_since.get_or_insert(now);
-                gate.ask(tracked.subject(), Some(tracked.id.clone()));
-            } else if tracked.wants_since.take().is_some() {
-                gate.end(&tracked.subject());
-            }
-        }
-
+        self.follow_needs(now, gate, host);
         self.plan(now, gate, host);
+
         // An operator's drain does not wait for the locks. It takes them as soon as it can, so that
         // no other host restarts while this one is out.
         let lock_wait = |subject: &Subject| {
@@ -261,7 +310,7 @@ impl Turns {
         };
         let reports = gate.step(now, host.around, lock_wait);
         let mut effects: Vec<TurnEffect> = reports.into_iter().map(TurnEffect::Drained).collect();
-        effects.extend(self.open_turns(gate, host));
+        effects.extend(self.open_turns(now, gate, host));
 
         for tracked in self.services.values_mut() {
             tracked.follow_exports(gate, host);
@@ -270,21 +319,48 @@ impl Turns {
         effects
     }
 
-    fn open_turns(&mut self, gate: &Gate, host: HostView<'_>) -> Vec<TurnEffect> {
+    /// Notes which services want a turn, and which commands belong to one.
+    fn follow_needs(&mut self, now: Duration, gate: &mut Gate, host: HostView<'_>) {
+        let mut needy = Vec::new();
+        if !host.held.is_paused() && !host.held.is_ending() {
+            needy.extend(self.services.values().filter(|own| own.needs_turn(host)));
+        }
+        let is_needed = |own: &&TrackedService| {
+            needy.iter().any(|other| other.id == own.id || other.brings_along(own, host))
+        };
+        let needed = self.services.values().filter(is_needed);
+        let needed: BTreeSet<ResourceId> = needed.map(|own| own.id.clone()).collect();
+
+        for tracked in self.services.values_mut() {
+            if tracked.stage() == Some(TurnStage::Changing) {
+                continue;
+            }
+            if needed.contains(&tracked.id) {
+                tracked.wants_since.get_or_insert(now);
+                gate.ask_for_turn(&tracked.id, tracked.only_reloads(host));
+            } else if tracked.wants_since.take().is_some() {
+                gate.end(&tracked.subject());
+            }
+        }
+    }
+
+    fn open_turns(&mut self, now: Duration, gate: &Gate, host: HostView<'_>) -> Vec<TurnEffect> {
+        let rules = self.rules(now, gate, host);
         let mut opening = Vec::new();
         for tracked in self.wanting() {
-            if self.group_of(tracked, host).iter().all(|member| gate.is_open(&member.subject())) {
-                opening.push((tracked.id.clone(), self.failed_elsewhere(tracked, host).is_none()));
+            let TurnPlan { members, has_change, obstacle } = rules.plan(tracked);
+            if obstacle.is_none() && members.iter().all(|member| gate.is_open(&member.subject())) {
+                opening.extend(members.iter().map(|member| (member.id.clone(), has_change)));
             }
         }
 
         let mut effects = Vec::new();
         for (id, has_change) in opening {
             let Some(tracked) = self.services.get_mut(&id) else { continue };
-            tracked.wants_since = None;
-            tracked.begin_turn(TurnStage::Changing, has_change, host);
-            effects.push(tracked.permit());
-            self.overrides.retain(|lock| tracked.service.lock.as_ref() != Some(lock));
+            if tracked.wants_since.take().is_some() {
+                effects.extend(tracked.open_turn(has_change, host));
+                self.overrides.retain(|lock| tracked.service.lock.as_ref() != Some(lock));
+            }
         }
 
         if gate.is_host_away() {
@@ -304,119 +380,28 @@ impl Turns {
         self.services.values().filter(|tracked| tracked.wants_since.is_some())
     }
 
-    /// The services that share a waiting part with this one. They take their turn together.
-    fn group_of<'a>(
-        &'a self,
-        first: &'a TrackedService,
-        host: HostView<'_>,
-    ) -> Vec<&'a TrackedService> {
-        let mut group = vec![first];
-        let mut next = 0;
-        while let Some(&member) = group.get(next) {
-            for other in self.wanting() {
-                let is_shared = |part| other.needs_turn_for(part);
-                if !group.iter().any(|known| known.id == other.id)
-                    && member.waiting_parts(host).any(is_shared)
-                {
-                    group.push(other);
-                }
-            }
-            next += 1;
-        }
-        group
-    }
-
-    /// The other hosts of a service's lock, unless the rules between hosts do not apply to it.
-    fn peers<'a>(&self, tracked: &'a TrackedService, host: HostView<'a>) -> Option<LockPeers<'a>> {
-        let lock = tracked.service.lock.as_ref()?;
-        if !tracked.record.has_worked || self.overrides.contains(lock) || !host.needs_locks() {
-            return None;
-        }
-        Some(LockPeers { me: host.name, lock, table: host.locker?.table()?, host })
-    }
-
-    fn failed_elsewhere(&self, tracked: &TrackedService, host: HostView<'_>) -> Option<TurnWait> {
-        let peers = self.peers(tracked, host).filter(|_| tracked.is_outdated())?;
-        peers.failed_elsewhere(&tracked.record.wanted, tracked.may_serve(host))
-    }
-
-    fn last_backend(
-        &self,
-        tracked: &TrackedService,
-        gate: &Gate,
-        host: HostView<'_>,
-    ) -> Option<TurnWait> {
-        let exports = tracked.exports();
-        let is_listed =
-            !exports.is_empty() && tracked.may_serve(host) && !gate.is_open(&Subject::Maintenance);
-        self.peers(tracked, host).filter(|_| is_listed)?.last_backend(&exports)
-    }
-
-    /// The last backend gets its next turn only once another host serves, and that host may need
-    /// the lock to recover. If the last turn has failed, its record still holds that change back.
-    fn blocks_its_own_cure(
-        &self,
-        tracked: &TrackedService,
-        gate: &Gate,
-        host: HostView<'_>,
-    ) -> bool {
-        tracked.serves(host)
-            && tracked.wants_since.is_some()
-            && matches!(self.last_backend(tracked, gate, host), Some(TurnWait::LastBackend { .. }))
-    }
-
-    /// What keeps a service from queueing for its lock.
-    fn obstacle(
-        &self,
-        tracked: &TrackedService,
-        now: Duration,
-        gate: &Gate,
-        host: HostView<'_>,
-    ) -> Option<TurnWait> {
-        let lock = tracked.service.lock.as_ref()?;
-        if !tracked.record.has_worked && tracked.condition(host) == Condition::Unchecked {
-            return Some(TurnWait::FirstCheck);
-        }
-
-        if let Some(wait) = self.failed_elsewhere(tracked, host)
-            && !tracked.can_restart_without_change(host)
-        {
-            return Some(wait);
-        }
-        if let Some(wait) = self.last_backend(tracked, gate, host) {
-            return Some(wait);
-        }
-
-        if !tracked.serves(host) || host.locker?.holds(lock) {
-            return None;
-        }
-        let is_early = tracked.wants_since.is_some_and(|since| now < since + HEAD_START);
-        self.peers(tracked, host)?.sick_host_first(is_early && tracked.is_outdated())
+    fn rules<'a>(&'a self, now: Duration, gate: &'a Gate, host: HostView<'a>) -> TurnRules<'a> {
+        TurnRules { wanting: self.wanting().collect(), overrides: &self.overrides, now, gate, host }
     }
 
     /// Decides which locks the host wants and keeps, and why each interruption waits.
     fn plan(&mut self, now: Duration, gate: &Gate, host: HostView<'_>) {
-        let mut demand =
-            Demand { keeps: self.inherited.clone().unwrap_or_default(), ..Demand::default() };
-        for tracked in self.services.values().filter(|tracked| tracked.keeps_lock()) {
-            if !self.blocks_its_own_cure(tracked, gate, host) {
-                demand.keeps.extend(tracked.service.lock.clone());
-            }
-        }
-
+        let mut demand = Demand { offline: host.offline_holders(), ..Demand::default() };
         let mut waits = BTreeMap::new();
         let mut blocked = Names::new();
-        let mut ask = |subject: Subject, locks: Names, obstacle: Option<TurnWait>| {
-            if locks.is_empty() || !host.needs_locks() {
-                return;
+        for (subject, wish, obstacle) in self.wishes(&self.rules(now, gate, host)) {
+            if wish.locks.is_empty() || !host.needs_locks() {
+                continue;
             }
-            let lock_wait =
-                host.locker.map_or(Some(Wait::Asking), |locker| locker.wait_for(&locks));
+            let lock_wait = match host.locker {
+                Some(locker) => locker.wait_for(&wish, &demand.offline),
+                None => Some(Wait::Asking),
+            };
             if obstacle.as_ref().is_some_and(TurnWait::can_be_overridden) {
-                blocked.extend(locks.iter().cloned());
+                blocked.extend(wish.locks.iter().cloned());
             }
             if obstacle.is_none() {
-                demand.wanted.push(locks);
+                demand.wanted.push(wish);
             }
             // A holder or a silent store explains more than what follows from it.
             let wait = match (obstacle, lock_wait) {
@@ -426,50 +411,98 @@ impl Turns {
                 (obstacle, lock_wait) => obstacle.or(lock_wait.map(TurnWait::Lock)),
             };
             waits.extend(wait.map(|wait| (subject, wait)));
-        };
-
-        for tracked in self.wanting() {
-            let group = self.group_of(tracked, host);
-            let obstacle = group.iter().find_map(|member| self.obstacle(member, now, gate, host));
-            ask(tracked.subject(), locks_of(group), obstacle);
         }
+        self.waits = waits;
 
-        // Other hosts may have to restart their proxies for a drain, so those locks come later.
-        let drained = locks_of(self.services.values().filter(|own| !own.exports().is_empty()));
-        let all = locks_of(self.services.values());
-        if gate.is_open(&Subject::Reboot) {
-            ask(Subject::Reboot, all.clone(), None);
-        } else if gate.has_asked(&Subject::Reboot) {
-            let obstacle =
-                self.services.values().find_map(|own| self.last_backend(own, gate, host));
-            ask(Subject::Reboot, drained.clone(), obstacle);
-        }
-        if gate.has_asked(&Subject::Maintenance) {
-            ask(Subject::Maintenance, if drained.is_empty() { all } else { drained }, None);
-        }
-
+        self.keep_locks(&mut demand, host);
         if self.has_graph && !host.around.is_decommissioned(host.name) {
-            let mut standing =
-                Vec::from_iter(self.services.values().filter_map(|own| own.standing(host)));
-            standing.extend(
-                self.unmatched.values().filter(|old| old.has_worked).filter_map(recorded_standing),
-            );
-            for service in &mut standing {
-                service.is_blocked = blocked.contains(&service.lock);
-            }
-            demand.standing = Some(standing);
+            demand.standing = Some(self.standing(&blocked, host));
         }
         demand.used_pass = self.last_pass.filter(|_| self.has_graph);
-
-        let head_starts =
-            self.wanting().filter_map(|tracked| Some(tracked.wants_since? + HEAD_START));
-        self.next_due = head_starts.filter(|due| *due > now).min();
-        self.waits = waits;
         self.demand = demand;
+
+        let timers = self.services.values().flat_map(TrackedService::timers);
+        self.next_due = timers.filter(|due| *due > now).min();
     }
 
-    /// What the host's [`Locker`] must pursue. `None` until the locks of an earlier agent are
-    /// known.
+    /// The locks that each interruption needs, and the rule that keeps it from queueing for them.
+    fn wishes(&self, rules: &TurnRules<'_>) -> Vec<(Subject, LockWish, Option<TurnWait>)> {
+        let mut wishes = Vec::new();
+        for tracked in self.wanting() {
+            let plan = rules.plan(tracked);
+            wishes.push((tracked.subject(), plan.wish(rules.host), plan.obstacle));
+        }
+
+        let gate = rules.gate;
+        if !gate.has_asked(&Subject::Reboot) && !gate.has_asked(&Subject::Maintenance) {
+            return wishes;
+        }
+        // Other hosts may have to restart their proxies for a drain, so those locks come later.
+        let mut drained = Vec::from_iter(self.services.values());
+        drained.retain(|own| !own.exports().is_empty());
+        if gate.is_open(&Subject::Reboot) {
+            wishes.push((Subject::Reboot, absence(self.services.values()), None));
+        } else if gate.has_asked(&Subject::Reboot) {
+            let obstacle = self.services.values().find_map(|own| rules.last_backend(own));
+            wishes.push((Subject::Reboot, absence(drained.iter().copied()), obstacle));
+        }
+        if gate.has_asked(&Subject::Maintenance) {
+            if drained.iter().all(|own| own.service.lock.is_none()) {
+                drained = self.services.values().collect();
+            }
+            // A release by an operator lasts until the maintenance ends.
+            drained.retain(|own| own.record.turn.as_ref().is_none_or(|turn| !turn.is_forgiven));
+            wishes.push((Subject::Maintenance, absence(drained), None));
+        }
+        wishes
+    }
+
+    /// Rule 3: only a turn that ends by itself keeps all other hosts waiting.
+    fn keep_locks(&self, demand: &mut Demand, host: HostView<'_>) {
+        demand.keeps = self.inherited.clone().unwrap_or_default();
+        for tracked in self.services.values().filter(|tracked| tracked.keeps_lock()) {
+            let Some(lock) = tracked.service.lock.clone() else { continue };
+            let wait = self.waits.iter().find(|(subject, _)| tracked.depends_on(subject));
+            let awaits_others = wait.is_some_and(|(_, wait)| wait.depends_on_other_hosts());
+            if awaits_others && tracked.is_healthy(host) {
+                // Those hosts may need the lock to recover. A failed change stays stopped.
+                continue;
+            }
+
+            let is_running =
+                matches!(tracked.stage(), Some(TurnStage::Changing | TurnStage::Checking));
+            if is_running && wait.is_none() {
+                demand.keeps.insert(lock);
+                continue;
+            }
+            // A host that has failed after its turn takes the lock back.
+            let is_broken = tracked.has_failed_turn() && tracked.needs_fix(host);
+            if is_broken && host.needs_locks() && !demand.needs(&lock) {
+                let locks = Names::from([lock.clone()]);
+                demand.wanted.push(LockWish { locks, is_fix: true, ..LockWish::default() });
+            }
+            demand.out.insert(lock);
+        }
+    }
+
+    fn standing(&self, blocked: &Names, host: HostView<'_>) -> HostStanding {
+        let mut all = Vec::from_iter(self.services.values().filter_map(|own| own.standing(host)));
+        all.extend(self.rest.services.values().filter_map(|record| {
+            let standing = record.standing()?;
+            Some(ServiceStanding { is_lost: !record.has_worked, ..standing })
+        }));
+        for (lock, failures) in self.rest.failures.clone() {
+            all.push(ServiceStanding { lock, failures, is_lost: true, ..Default::default() });
+        }
+
+        all.retain(|service| !service.is_lost || service.stops().next().is_some());
+        for service in &mut all {
+            service.is_blocked = blocked.contains(&service.lock);
+        }
+        all
+    }
+
+    /// What the host's locker must pursue. `None` until the locks of an earlier agent are known.
     pub(super) fn demand(&self) -> Option<&Demand> {
         self.inherited.is_some().then_some(&self.demand)
     }
@@ -530,29 +563,21 @@ impl Turns {
     pub(super) fn report(&self, host: HostView<'_>) -> Option<TurnReport> {
         let locker = host.locker?;
         let mut report = TurnReport { finished: self.finished, ..TurnReport::default() };
-        for tracked in self.services.values() {
-            let Some(lock) = tracked.service.lock.clone() else { continue };
-            let is_sick = tracked.record.has_worked && !tracked.may_serve(host);
-            report.services.push(ServiceReport {
-                is_held: locker.stored().is_some_and(|claim| claim.locks.contains(&lock)),
-                lock,
-                has_failed: tracked.has_failed_turn(),
-                serves: tracked.serves(host),
-                has_exports: !tracked.exports().is_empty(),
-                symptoms: if is_sick { tracked.symptoms() } else { BTreeSet::new() },
-                ..ServiceReport::default()
-            });
-        }
+        report.services.extend(self.services.values().filter_map(|own| own.report(host)));
 
         for wait in self.wanting().filter_map(|tracked| self.waits.get(&tracked.subject())) {
             let helpers = match wait {
                 TurnWait::LastBackend { others, .. } => others.as_slice(),
-                TurnWait::FailedElsewhere { host, .. } => std::slice::from_ref(host),
+                TurnWait::Stopped { host, .. } => {
+                    report.stopped_by = Some(host.to_string());
+                    std::slice::from_ref(host)
+                }
                 TurnWait::Lock(Wait::Held { holder, .. }) if locker.has_failed(holder) => {
                     std::slice::from_ref(holder)
                 }
                 TurnWait::Lock(Wait::Held { .. } | Wait::Behind { .. })
-                | TurnWait::SickHostFirst(_) => &[],
+                | TurnWait::Unproven(_)
+                | TurnWait::UnhealthyHostFirst(_) => &[],
                 TurnWait::Lock(_) | TurnWait::FirstCheck => continue,
             };
             report.is_waiting = true;
@@ -562,11 +587,10 @@ impl Turns {
     }
 }
 
-/// How many other hosts a report names. Every waiting deploy reads all reports.
-const NEEDED_HOSTS_MAX: usize = 8;
-
-fn locks_of<'a>(services: impl IntoIterator<Item = &'a TrackedService>) -> Names {
-    services.into_iter().filter_map(|tracked| tracked.service.lock.clone()).collect()
+/// The locks that a host needs to take these services out.
+fn absence<'a>(services: impl IntoIterator<Item = &'a TrackedService>) -> LockWish {
+    let locks = services.into_iter().filter_map(|tracked| tracked.service.lock.clone()).collect();
+    LockWish { locks, ..LockWish::default() }
 }
 
 /// The record of a service. The name of a command is often its text, so a new service also takes

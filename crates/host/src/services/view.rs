@@ -83,6 +83,21 @@ impl HostView<'_> {
         self.around.is_refused(export, self.engine)
     }
 
+    /// The hosts that hold a lock, and are known to be offline.
+    pub(super) fn offline_holders(&self) -> BTreeSet<HostName> {
+        let table = self.locker.and_then(Locker::table);
+        let others = table.into_iter().flat_map(|table| table.held.keys());
+        let is_offline = |name: &&HostName| self.around.is_online(name) == Some(false);
+        others.filter(|name| *name != self.name).filter(is_offline).cloned().collect()
+    }
+
+    /// Whether another host holds this lock for a turn that will end by itself.
+    pub(super) fn runs_turn(&self, other: &HostName, lock: &str) -> bool {
+        let Some(table) = self.locker.and_then(Locker::table) else { return false };
+        table.held.get(other).is_some_and(|claim| claim.locks.contains(lock))
+            && !table.is_out(other, lock, &self.offline_holders())
+    }
+
     /// A decommissioned host gets no requests, and may not write to the store.
     pub(super) fn needs_locks(&self) -> bool {
         !self.around.is_cut_off() && !self.around.is_decommissioned(self.name)
