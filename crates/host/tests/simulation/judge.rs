@@ -1,0 +1,310 @@
+//! What must hold at every moment. `lock release` and a restore of the store excuse a host until it
+//! is at rest again, and so does a new agent that has not seen its service work.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_base::ident::HostName;
+use quorate_exchange::locks::{Table, Wait};
+
+use super::balancer::Balancer;
+use super::faults::CLAIM_LEASE;
+use super::machine::Machine;
+use super::site::{Quality, Version};
+use super::{Cluster, Host};
+
+/// No host can know of another's failure sooner than this, in seconds in which the store answers.
+const NEWS_DELAY: u64 = CLAIM_LEASE + 3;
+/// Enough seconds for the turns of all other hosts.
+const CURE_LIMIT: u64 = 100;
+
+/// What the judge must see.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Deed {
+    /// The host withdraws a working backend for its turn.
+    Unlists,
+    Writes {
+        file: &'static str,
+        version: Version,
+    },
+    Migrates,
+    Restarts {
+        service: &'static str,
+        has_worked: bool,
+    },
+    Publishes {
+        port: usize,
+    },
+    ReleasesLock,
+}
+
+/// For how many seconds in which the store answers something has been true of each host.
+#[derive(Default)]
+struct Durations(BTreeMap<HostName, u64>);
+
+impl Durations {
+    fn count(&mut self, host: &HostName, is_true: bool, cluster: &Cluster) -> u64 {
+        let seconds = self.0.entry(host.clone()).or_default();
+        *seconds = if is_true { *seconds + u64::from(!cluster.is_stalled) } else { 0 };
+        *seconds
+    }
+
+    fn of(&self, host: &HostName) -> u64 {
+        self.0.get(host).copied().unwrap_or_default()
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Judge {
+    absent: Durations,
+    working: Durations,
+    uncured: Durations,
+    in_circle: Durations,
+    holding_and_waiting: Durations,
+    failing: Durations,
+    /// The hosts that have got each bad version, with `true` for those that were healthy.
+    reached: BTreeMap<Version, BTreeMap<HostName, bool>>,
+    /// The versions that have failed after their turn, in the sight of their host's agent.
+    seen_to_fail: BTreeSet<Version>,
+    /// The hosts that have written each version, so that they may put it back at any time.
+    written: BTreeSet<(HostName, Version)>,
+    /// The hosts that have restarted `app` since they took its lock.
+    restarted: BTreeSet<HostName>,
+    pub(super) restarts: u64,
+    pub(super) bad_writes: u64,
+}
+
+pub(super) fn waits(hosts: &[Host]) -> String {
+    let mut text = String::new();
+    for Host { machine, agent } in hosts {
+        let reasons = agent.iter().flat_map(|agent| agent.reasons()).map(|own| own.summary());
+        let errors = agent.iter().flat_map(|agent| agent.errors());
+        text += &format!("{}: {:?}; ", machine.name, Vec::from_iter(reasons.chain(errors)));
+    }
+    text
+}
+
+impl Judge {
+    pub(super) fn forget_stops(&mut self) {
+        self.reached.clear();
+        self.seen_to_fail.clear();
+        self.failing = Durations::default();
+    }
+
+    pub(super) fn observe(
+        &mut self,
+        hosts: &mut [Host],
+        balancer: &Balancer,
+        cluster: &Cluster,
+    ) -> Result<(), String> {
+        let table = if cluster.store.has_key_ending("/lock-wait") {
+            cluster.table()
+        } else {
+            Table::default()
+        };
+        for at in 0..hosts.len() {
+            let Host { machine, agent } = &mut hosts[at];
+            let name = &machine.name;
+            let works = machine.works("app", cluster);
+            let is_offered = balancer.reaches(machine) || cluster.exports.contains_key(name);
+            self.absent.count(name, !works || !is_offered, cluster);
+            self.working.count(name, works, cluster);
+            let is_active = agent.is_some() && machine.pause.is_none();
+
+            if let Some(deploy) = agent.as_ref().and_then(|agent| agent.passed_deploy())
+                && deploy.release.without.as_ref() != Some(name)
+            {
+                if !machine.runs(&deploy.release, cluster) && !machine.is_new {
+                    return Err(format!(
+                        "{name} reports deploy {} as passed, but does not run it",
+                        deploy.id
+                    ));
+                }
+                machine.is_new &= !machine.runs(&deploy.release, cluster);
+                machine.is_released &= !cluster.locks_of(name).is_empty()
+                    || cluster.store.has_key_ending("/lock-pass");
+            }
+
+            let app = machine.processes.get("app");
+            let has_good_files = machine.files.values().all(|own| own.quality <= Quality::Slow);
+            let is_curable = is_active
+                && has_good_files
+                && !machine.is_new
+                && !machine.is_damaged
+                && !cluster.is_database_down
+                && app.is_some_and(|app| app.database != cluster.database)
+                && agent.as_ref().is_some_and(|agent| !agent.is_blocked());
+            if self.uncured.count(name, is_curable, cluster) > CURE_LIMIT {
+                let text = format!("{name} gets no restart for its new database");
+                return Err(format!("{text}: {}", waits(hosts)));
+            }
+
+            // The others must stop once this host has seen its release fail.
+            let late = app.into_iter().flat_map(|app| app.files.values());
+            let late = late.filter(|own| own.quality == Quality::Late && !works).min();
+            let was_healthy =
+                |version| self.reached.get(version).is_some_and(|all| all.get(name) == Some(&true));
+            let is_failing = is_active && !machine.is_new && late.is_some_and(was_healthy);
+            if self.failing.count(name, is_failing, cluster) > NEWS_DELAY {
+                self.seen_to_fail.extend(late);
+            }
+
+            let is_awaiting = is_active && holds_and_waits(&table, name);
+            if self.holding_and_waiting.count(name, is_awaiting, cluster) > 5 {
+                return Err(format!("{name} holds a lock for a turn, and waits for another"));
+            }
+            let is_in_circle = is_active && waits_in_circle(&table, name);
+            if self.in_circle.count(name, is_in_circle, cluster) > 3 * NEWS_DELAY {
+                let text = format!("{name} waits in a circle");
+                return Err(format!("{text}: {}", waits(hosts)));
+            }
+        }
+
+        // A stop ends when no host wants its change any more.
+        let is_wanted = |version: &Version| {
+            let mut deploys = hosts
+                .iter()
+                .filter(|host| !host.machine.is_removed)
+                .map(|host| &host.machine.state.deploy);
+            deploys.any(|deploy| {
+                deploy.as_ref().is_none_or(|own| own.release.files.values().any(|it| it == version))
+            })
+        };
+        self.reached.retain(|version, _| is_wanted(version));
+        self.seen_to_fail.retain(is_wanted);
+        Ok(())
+    }
+
+    pub(super) fn review(
+        &mut self,
+        deed: Deed,
+        Host { machine, agent }: &Host,
+        all: &[Host],
+        cluster: &Cluster,
+    ) -> Result<(), String> {
+        let name = &machine.name;
+        let others = || all.iter().map(|host| &host.machine).filter(|other| other.name != *name);
+        let is_excused = machine.is_new || machine.is_released;
+        let has_lock = |lock: &str| is_excused || machine.locks.contains(lock);
+        let is_alone = others().all(|other| other.is_removed || other.is_new);
+        let has_cover = is_excused
+            || is_alone
+            || cluster.shape.is_clustered
+            || others().any(|other| self.absent.of(&other.name) <= NEWS_DELAY);
+        // The agent has had the time to see that its service works.
+        let is_healthy = self.working.of(name) > 3 && machine.works("app", cluster);
+
+        let violation = match deed {
+            Deed::Unlists if is_healthy && !has_cover => "unlists the last backend",
+            Deed::Writes { version, .. } if !self.written.insert((name.clone(), version)) => {
+                return Ok(());
+            }
+            Deed::Writes { version: Version::FIRST, .. } => return Ok(()),
+            Deed::Writes { .. } if !has_lock("app") => "changes its files outside its turn",
+            Deed::Writes { file: "env", .. } if cluster.shape.has_side && !has_lock("side") => {
+                "changes a shared file without both locks"
+            }
+            Deed::Writes { file: "unit", .. }
+                if cluster.shape.has_migration && !has_lock("migrate") =>
+            {
+                "begins a turn without the lock of its migration"
+            }
+            Deed::Writes { version, .. } if version.quality > Quality::Slow && !is_excused => {
+                return self.review_bad_write(name, version, is_healthy);
+            }
+            Deed::Migrates if !has_lock("migrate") => "migrates outside its turn",
+            Deed::Restarts { service, .. } if !has_lock(service) => "restarts outside its turn",
+            Deed::Restarts { service: "app", has_worked } => {
+                self.restarts += 1;
+                self.restarted.insert(name.clone());
+                let was_healthy = has_worked && self.working.of(name) > 3 && !is_excused;
+                let gate = agent.as_ref().map(|agent| agent.services.gate());
+                let mut owed = machine.state.owed_refreshes.iter();
+                if owed.any(|(_, to)| to.name() == "migrate") {
+                    "restarts before its migration"
+                } else if !was_healthy {
+                    return Ok(());
+                } else if cluster.shape.is_clustered {
+                    let is_down =
+                        |other: &Machine| !other.works("app", cluster) && !other.is_released;
+                    if !others().any(is_down) {
+                        return Ok(());
+                    }
+                    "takes the quorum from its service"
+                } else if gate.is_some_and(|gate| !gate.is_drained()) {
+                    "restarts without a drain"
+                } else {
+                    return Ok(());
+                }
+            }
+            Deed::Publishes { port }
+                if Some(port) != machine.port() && !machine.is_new && machine.pause.is_none() =>
+            {
+                "publishes the port of a release that it has not started"
+            }
+            Deed::ReleasesLock if self.restarted.remove(name) => {
+                let is_back = cluster.shape.is_clustered || cluster.exports.contains_key(name);
+                let has_failed = agent.as_ref().is_none_or(|agent| !agent.is_confirmed());
+                if is_back || is_excused || has_failed || machine.pause.is_some() {
+                    return Ok(());
+                }
+                "releases its lock before its export is back"
+            }
+            _ => return Ok(()),
+        };
+        Err(format!("{name} {violation}"))
+    }
+
+    fn review_bad_write(
+        &mut self,
+        name: &HostName,
+        version: Version,
+        is_healthy: bool,
+    ) -> Result<(), String> {
+        self.bad_writes += 1;
+        let hosts = self.reached.entry(version).or_default();
+        let has_broken_one = hosts.values().any(|was_healthy| *was_healthy);
+        hosts.insert(name.clone(), is_healthy);
+        let is_stopped = match version.quality {
+            Quality::Late => self.seen_to_fail.contains(&version),
+            _ => has_broken_one || hosts.len() > 2,
+        };
+        if is_stopped {
+            Err(format!("{version:?} is stopped, but has reached {hosts:?}"))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Without faults, a good release needs a person only where the design says so.
+    pub(super) fn may_need_advice(&self, hosts: &[Host], cluster: &Cluster) -> Result<(), String> {
+        let waits = waits(hosts);
+        // A restore can bring back the lock of a removed host.
+        let has_ghost = cluster.removed.iter().any(|name| !cluster.locks_of(name).is_empty());
+        let is_foreseen =
+            cluster.shape.is_clustered || has_ghost || waits.contains("`quorate retry`");
+        if is_foreseen { Ok(()) } else { Err(format!("a good release needs an operator: {waits}")) }
+    }
+}
+
+/// Whether a host has some locks of a turn, and queues for the others.
+fn holds_and_waits(table: &Table, host: &HostName) -> bool {
+    let (Some(held), Some(place)) = (table.held.get(host), table.waiting.get(host)) else {
+        return false;
+    };
+    !held.running().is_disjoint(&place.locks)
+}
+
+fn waits_in_circle(table: &Table, host: &HostName) -> bool {
+    let nobody = BTreeSet::new();
+    let mut next = host.clone();
+    for _ in 0..table.waiting.len() {
+        let Some(place) = table.waiting.get(&next) else { return false };
+        let wait = table.holder(&next, &place.locks, place.is_fix.then_some(&nobody));
+        let Some(Wait::Held { holder, .. }) = wait else { return false };
+        if holder == *host {
+            return true;
+        }
+        next = holder;
+    }
+    false
+}

@@ -1,0 +1,145 @@
+//! A model of what outlasts an agent: the disk, and the processes of the services.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_base::ident::{HostName, ResourceId};
+use quorate_exchange::exchange::convergence::ConvergenceRecord;
+use quorate_exchange::locks::Names;
+
+use super::Cluster;
+use super::deploys::HostDeploy;
+use super::site::{Files, Quality, Release};
+
+/// How many seconds a release with [`Quality::Late`] works.
+const LATE_FAILURE: u64 = 7;
+
+#[derive(Clone, Debug)]
+pub(super) struct Process {
+    /// What it has read at its start, or at its last reload.
+    pub(super) files: Files,
+    pub(super) database: usize,
+    pub(super) ready_at: u64,
+    pub(super) loaded_at: u64,
+    pub(super) is_hung: bool,
+}
+
+pub(super) struct Machine {
+    pub(super) name: HostName,
+    pub(super) files: Files,
+    /// The address in the collected file.
+    pub(super) database: usize,
+    pub(super) processes: BTreeMap<&'static str, Process>,
+    /// The locks that the store had for the host at the beginning of its round.
+    pub(super) locks: Names,
+    pub(super) boots: u32,
+    pub(super) is_powered: bool,
+    pub(super) is_damaged: bool,
+    pub(super) is_removed: bool,
+    /// `Some(true)` is a pause with a drain.
+    pub(super) pause: Option<bool>,
+    pub(super) state: StateDirectory,
+    /// The last report in the store.
+    pub(super) report: Option<ConvergenceRecord>,
+    /// Whether the agent has not seen the services work, so that rules 2, 4 and 5 do not apply.
+    pub(super) is_new: bool,
+    /// Whether an operator has released the host since it was last at rest.
+    pub(super) is_released: bool,
+}
+
+#[derive(Default)]
+pub(super) struct StateDirectory {
+    pub(super) services: Vec<u8>,
+    pub(super) deploy: Option<HostDeploy>,
+    pub(super) owed_refreshes: BTreeSet<(ResourceId, ResourceId)>,
+    pub(super) begun_refreshes: BTreeSet<ResourceId>,
+}
+
+impl Machine {
+    pub(super) fn new(name: HostName, cluster: &Cluster) -> Machine {
+        let mut machine = Machine {
+            name,
+            files: Release::first().files,
+            database: cluster.database,
+            processes: BTreeMap::new(),
+            locks: Names::new(),
+            boots: 0,
+            is_powered: false,
+            is_damaged: false,
+            is_removed: false,
+            pause: None,
+            state: StateDirectory::default(),
+            report: None,
+            is_new: true,
+            is_released: false,
+        };
+        machine.boot(cluster);
+        machine
+    }
+
+    pub(super) fn boot(&mut self, cluster: &Cluster) {
+        self.is_powered = true;
+        self.boots += 1;
+        self.start_all(cluster);
+    }
+
+    pub(super) fn start_all(&mut self, cluster: &Cluster) {
+        if self.files.len() == Release::first().files.len() {
+            self.start("app", cluster);
+            self.start("side", cluster);
+        }
+    }
+
+    pub(super) fn start(&mut self, service: &'static str, cluster: &Cluster) {
+        let mut files = self.files.clone();
+        files.retain(|name, _| service == "app" || *name == "env");
+        let is_slow = files.values().any(|version| version.quality == Quality::Slow);
+        let process = Process {
+            files,
+            database: self.database,
+            ready_at: cluster.now + if is_slow { 8 } else { 2 },
+            loaded_at: cluster.now,
+            is_hung: false,
+        };
+        self.processes.insert(service, process);
+    }
+
+    pub(super) fn reload(&mut self, cluster: &Cluster) {
+        let app = self.processes.get_mut("app").expect("only a running unit reloads");
+        app.files.extend(self.files.iter().filter(|(name, _)| **name != "unit"));
+        app.database = self.database;
+        app.loaded_at = cluster.now;
+    }
+
+    pub(super) fn has(&self, quality: Quality) -> bool {
+        self.files.values().any(|version| version.quality == quality)
+    }
+
+    /// The port on which `app` listens.
+    pub(super) fn port(&self) -> Option<usize> {
+        Some(self.processes.get("app")?.files.get("unit")?.number)
+    }
+
+    pub(super) fn works(&self, service: &str, cluster: &Cluster) -> bool {
+        let Some(process) = self.processes.get(service) else { return false };
+        let is_fine = process.files.values().all(|version| match version.quality {
+            Quality::Bad | Quality::Refused => false,
+            Quality::Late => cluster.now < process.loaded_at + LATE_FAILURE,
+            _ => true,
+        });
+        let has_database = service == "side"
+            || (!cluster.is_database_down && process.database == cluster.database);
+        is_fine
+            && has_database
+            && !process.is_hung
+            && !self.is_damaged
+            && cluster.now >= process.ready_at
+    }
+
+    pub(super) fn runs(&self, release: &Release, cluster: &Cluster) -> bool {
+        let has_all = |service| {
+            let process = self.processes.get(service);
+            process.is_some_and(|own| own.files.iter().all(|(name, it)| release.files[name] == *it))
+        };
+        has_all("app") && (!cluster.shape.has_side || has_all("side"))
+    }
+}

@@ -1,0 +1,258 @@
+//! Simulates a service with several hosts, its database, a balancer and an operator, on a bad day.
+//! It runs the real engine, [`quorate_host::services`], collector and rollout. Only the disks, the
+//! processes, the store and the operator are models.
+//!
+//! One step is a second. `faults` lists what happens, and `judge` what must hold at every moment.
+//!
+//! `QUORATE_SEEDS=N` tries N seeds, and `QUORATE_SEED=N` repeats one and prints its story.
+
+mod agent;
+mod balancer;
+mod deploys;
+mod faults;
+mod judge;
+mod machine;
+mod site;
+mod store;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use dice::Dice;
+use quorate_base::ident::HostName;
+use quorate_exchange::locks::{self, Claim, Names, Table};
+
+use self::agent::{Agent, Round};
+use self::balancer::Balancer;
+use self::deploys::Deployer;
+use self::judge::Judge;
+use self::machine::Machine;
+use self::site::{Release, Shape};
+use self::store::Store;
+
+const SEEDS: u64 = 30;
+/// The hosts have the first release before anything goes wrong.
+const FAULTS_BEGIN: u64 = 15;
+const FAULTS_END: u64 = 200;
+const END: u64 = 1200;
+/// How many times in a second each agent sees the store.
+const ROUNDS: usize = 2;
+
+/// What all hosts share.
+struct Cluster {
+    shape: Shape,
+    now: u64,
+    store: Store,
+    is_stalled: bool,
+    /// Whether agents and commands may die at any moment.
+    is_at_risk: bool,
+    /// The address of the primary database.
+    database: usize,
+    is_database_down: bool,
+    /// The exports in the store, each with the port that it names.
+    exports: BTreeMap<HostName, usize>,
+    /// The hosts that the store takes for online, each with the time when it last heard of them.
+    claims: BTreeMap<HostName, u64>,
+    removed: BTreeSet<HostName>,
+    trace: Option<String>,
+}
+
+impl Cluster {
+    fn time(&self) -> Duration {
+        Duration::from_secs(self.now)
+    }
+
+    fn table(&self) -> Table {
+        Table::new(&self.store.range(&locks::prefix()))
+    }
+
+    fn locks_of(&self, host: &HostName) -> Names {
+        let entry = self.store.get(&locks::held_key(host));
+        entry.map(|entry| Claim::decode(entry).locks).unwrap_or_default()
+    }
+
+    fn note(&mut self, text: std::fmt::Arguments<'_>) {
+        if let Some(trace) = &mut self.trace {
+            trace.push_str(&format!("{:4} {text}\n", self.now));
+        }
+    }
+}
+
+struct Host {
+    machine: Machine,
+    agent: Option<Agent>,
+}
+
+struct Shop {
+    dice: Dice,
+    cluster: Cluster,
+    hosts: Vec<Host>,
+    balancer: Balancer,
+    deployer: Deployer,
+    judge: Judge,
+    /// The backup of the store, once the operator has made one.
+    backup: Option<Store>,
+}
+
+impl Shop {
+    fn new(seed: u64, trace: Option<String>) -> Shop {
+        let mut dice = Dice::new(seed);
+        let shape = Shape::new(&mut dice);
+        let mut cluster = Cluster {
+            shape,
+            now: 0,
+            store: Store::default(),
+            is_stalled: false,
+            is_at_risk: false,
+            database: 1,
+            is_database_down: false,
+            exports: BTreeMap::new(),
+            claims: BTreeMap::new(),
+            removed: BTreeSet::new(),
+            trace,
+        };
+        cluster.note(format_args!("{shape:?}"));
+
+        let count = if shape.is_clustered { 3 } else { 2 + dice.index(3) };
+        let mut hosts = Vec::new();
+        for number in 1..=count {
+            let name = HostName::parse(&format!("w{number}")).expect("a host name");
+            let mut machine = Machine::new(name, &cluster);
+            hosts.push(Host { agent: Some(Agent::start(&mut machine)), machine });
+        }
+        let balancer = Balancer::new(dice.one_in(2));
+        Shop {
+            dice,
+            cluster,
+            hosts,
+            balancer,
+            deployer: Deployer::new(),
+            judge: Judge::default(),
+            backup: None,
+        }
+    }
+
+    fn run(&mut self) -> Result<(), String> {
+        let mut last_release = None;
+        for now in 0..END {
+            self.cluster.now = now;
+            self.cluster.is_at_risk = (FAULTS_BEGIN..FAULTS_END).contains(&now);
+            if self.cluster.is_at_risk {
+                self.suffer();
+            } else if now == FAULTS_END {
+                last_release = Some(self.recover());
+            }
+            self.pass_second()?;
+
+            let Some(release) = last_release.as_ref().filter(|_| !self.deployer.is_busy()) else {
+                continue;
+            };
+            if self.hosts.iter().all(|host| self.rests_with(host, release)) {
+                return Ok(());
+            }
+            // The operator repeats the command that a waiting host has stopped. A good release
+            // should need no more, but for the exceptions that the judge knows.
+            if now % 20 != 0 {
+                continue;
+            }
+            if now > FAULTS_END + 300 {
+                self.judge.may_need_advice(&self.hosts, &self.cluster)?;
+                let at = self.dice.index(self.hosts.len());
+                self.follow_advice(at)?;
+            }
+            self.deployer.deploy(release.clone(), &mut self.dice, &mut self.cluster);
+        }
+        Err(format!("the last release has not reached every host: {}", judge::waits(&self.hosts)))
+    }
+
+    fn pass_second(&mut self) -> Result<(), String> {
+        self.expire_leases();
+        let is_whole = !self.cluster.shape.is_clustered
+            || self.hosts.iter().all(|host| host.machine.works("app", &self.cluster));
+        for Host { machine, agent } in &mut self.hosts {
+            agent.iter_mut().for_each(|agent| agent.check(machine, &self.cluster, is_whole));
+        }
+        for _ in 0..ROUNDS {
+            for at in self.dice.order(self.hosts.len()) {
+                self.work(at)?;
+            }
+            self.balancer.work(&self.cluster, &mut self.hosts, &mut self.dice);
+        }
+        self.judge.observe(&mut self.hosts, &self.balancer, &self.cluster)?;
+        self.deployer.work(&mut self.cluster, &self.hosts, &mut self.dice);
+        Ok(())
+    }
+
+    fn work(&mut self, at: usize) -> Result<(), String> {
+        let news = std::mem::take(&mut self.cluster.store.news);
+        for agent in self.hosts.iter_mut().flat_map(|host| &mut host.agent) {
+            agent.hear(&news);
+        }
+        if self.cluster.trace.is_some() {
+            news.iter()
+                .for_each(|batch| self.cluster.note(format_args!("{}", store::story(batch))));
+        }
+
+        let Host { machine, agent: slot } = &mut self.hosts[at];
+        let Some(agent) = slot else { return Ok(()) };
+        let deploy = self.deployer.deploy_for(&machine.name);
+        let is_slow = self.dice.one_in(4);
+        machine.locks = self.cluster.locks_of(&machine.name);
+        let mut round =
+            Round { machine, cluster: &mut self.cluster, dice: &mut self.dice, deeds: Vec::new() };
+        let result = agent.work(&mut round, deploy, is_slow);
+        let deeds = round.deeds;
+        if result.is_err() {
+            *slot = None;
+            self.cluster.note(format_args!("-- {}: its agent crashes", machine.name));
+        }
+
+        for deed in deeds {
+            let host = &self.hosts[at];
+            self.cluster.note(format_args!("{}: {deed:?}", host.machine.name));
+            self.judge.review(deed, host, &self.hosts, &self.cluster)?;
+        }
+        Ok(())
+    }
+
+    /// Whether the host works with this release, and has nothing left to do.
+    fn rests_with(&self, Host { machine, agent }: &Host, release: &Release) -> bool {
+        let is_idle = |agent: &Agent| {
+            agent.passed_deploy().is_some()
+                && agent.services.locker().is_some_and(|locker| !locker.has_record())
+        };
+        let is_listed = self.cluster.shape.is_clustered || self.balancer.reaches(machine);
+        machine.is_removed
+            || (machine.runs(release, &self.cluster)
+                && is_listed
+                && agent.as_ref().is_some_and(is_idle))
+    }
+}
+
+fn asked(variable: &str) -> Option<u64> {
+    Some(std::env::var(variable).ok()?.parse().expect("a number"))
+}
+
+// tier: repeat with QUORATE_SEEDS=20000
+#[test]
+fn bad_release_stays_stopped_whatever_the_operator_does() {
+    let first = asked("QUORATE_SEED");
+    let count = asked("QUORATE_SEEDS").unwrap_or(if first.is_some() { 1 } else { SEEDS });
+    let mut restarts = 0;
+    let mut bad_writes = 0;
+    let mut violations = Vec::new();
+    for seed in (first.unwrap_or_else(dice::seed_offset)..).take(count as usize) {
+        let mut shop = Shop::new(seed, (count == 1).then(String::new));
+        let result = shop.run();
+        print!("{}", shop.cluster.trace.take().unwrap_or_default());
+        if let Err(violation) = result {
+            violations.push(format!("QUORATE_SEED={seed}: at {} s, {violation}", shop.cluster.now));
+            assert!(violations.len() < 12, "{}", violations.join("\n"));
+        }
+        restarts += shop.judge.restarts;
+        bad_writes += shop.judge.bad_writes;
+    }
+    println!("{count} seeds, {restarts} restarts, {bad_writes} writes of a bad release");
+    assert!(violations.is_empty(), "{}", violations.join("\n"));
+    assert!(count < SEEDS || (restarts > 4 * count && bad_writes > count / 2), "little happens");
+}

@@ -1,0 +1,231 @@
+//! The site that the operator deploys, as real YAML, and the graph that a host compiles from it.
+//!
+//! `app` reads three files and the collected address of its database. Each release of its unit
+//! listens on a port of its own, which its probe and its export name.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use dice::Dice;
+use quorate_base::ident::HostName;
+use quorate_base::spec::{Fields, HostSelector, Value};
+use quorate_exchange::exchange::collector::{Collector, Input};
+use quorate_exchange::exchange::{Address, Content, Export};
+use quorate_exchange::gate::backends::{self, Backends};
+use quorate_resources::graph::{self, Graph};
+use quorate_template::matching::ThisHost;
+
+/// In seconds.
+pub(super) const PROBE_TIMEOUT: u64 = 12;
+
+const DATABASE_RULE: &str = "\
+collect:
+- {rule: db, kind: value, where: {name: db}, notify: ['APP'],
+   gather: {kind: file, name: db, path: /srv/db,
+            content: '{% for e in exports %}{{ e.fields.any }}{% endfor %}'}}
+";
+
+/// What stays the same throughout one simulation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Shape {
+    /// The members of `app` need a quorum. They export nothing, and each probe tests all of them.
+    pub(super) is_clustered: bool,
+    /// `app` is a unit that reloads for `conf` and the database. Otherwise, a command restarts it.
+    pub(super) can_reload: bool,
+    /// A second service, `side`, has its own lock and reads `env` too.
+    pub(super) has_side: bool,
+    /// Each new `unit` runs a migration with its own lock, before the restart.
+    pub(super) has_migration: bool,
+    /// A template gives each host other definitions.
+    pub(super) has_template: bool,
+}
+
+impl Shape {
+    pub(super) fn new(dice: &mut Dice) -> Shape {
+        let is_clustered = dice.one_in(5);
+        Shape {
+            is_clustered,
+            can_reload: !is_clustered && dice.one_in(3),
+            has_side: !is_clustered && dice.one_in(3),
+            has_migration: dice.one_in(3),
+            has_template: dice.one_in(2),
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Quality {
+    Good,
+    /// It needs most of the probe's `timeout` to start.
+    Slow,
+    /// It never answers.
+    Bad,
+    /// It passes its probe, and fails some seconds later.
+    Late,
+    /// `validate` rejects the file.
+    Rejected,
+    /// The restart fails, and leaves the old process.
+    Refused,
+    /// Its migration fails.
+    Unmigratable,
+}
+
+/// The content of one file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Version {
+    pub(super) number: usize,
+    pub(super) quality: Quality,
+}
+
+impl Version {
+    pub(super) const FIRST: Version = Version { number: 1, quality: Quality::Good };
+}
+
+/// The versions of the files `unit`, `conf` and `env`.
+pub(super) type Files = BTreeMap<&'static str, Version>;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Release {
+    pub(super) files: Files,
+    /// The host that has left the group.
+    pub(super) without: Option<HostName>,
+}
+
+impl Release {
+    pub(super) fn first() -> Release {
+        Release {
+            files: ["unit", "conf", "env"].map(|name| (name, Version::FIRST)).into(),
+            without: None,
+        }
+    }
+}
+
+pub(super) struct HostProgram {
+    pub(super) graph: Arc<Graph>,
+    pub(super) backends: Backends,
+    pub(super) other_exports: BTreeSet<Address>,
+}
+
+pub(super) fn address(from: &HostName, name: &str) -> Address {
+    Address {
+        channel: "default".into(),
+        kind: "value".into(),
+        from: from.clone(),
+        name: name.into(),
+    }
+}
+
+pub(super) fn export(from: &HostName, name: &str, number: usize) -> Arc<Export> {
+    Arc::new(Export {
+        address: address(from, name),
+        content: Content::Fields(Fields::from([("any", Value::Str(number.to_string()))])),
+        revision: number as i64,
+        labels: BTreeMap::new(),
+        to: HostSelector::everybody(),
+    })
+}
+
+fn text(shape: Shape, release: &Release, host: &HostName) -> String {
+    if release.without.as_ref() == Some(host) {
+        return "graph: g\n".to_owned();
+    }
+    let app = if shape.can_reload { "svc[app]" } else { "exec[app]" };
+    let port = release.files["unit"].number;
+    let probe = |name: &str, port: usize| {
+        format!("{{name: {name}, port: {port}, every: 1s, timeout: {PROBE_TIMEOUT}}}")
+    };
+    let command =
+        |name: &str| format!("{{name: {name}, cmd: 'true', refreshonly: true, lock: {name}}}");
+
+    let mut files = Vec::new();
+    let mut edges = vec![edge(app, "probe[app]", false)];
+    for (name, version) in &release.files {
+        let folder = if *name == "unit" { "/etc/systemd/system/app.service.d" } else { "/srv" };
+        let own = if shape.has_template { host.as_str() } else { "" };
+        let number = version.number;
+        files.push(format!(
+            "{{name: {name}, path: {folder}/{name}.conf, content: '{number} {own}'}}"
+        ));
+        edges.push(edge(&format!("file[{name}]"), app, true));
+    }
+
+    let mut units = Vec::new();
+    let mut commands = Vec::new();
+    let mut probes = vec![probe("app", port)];
+    let mut values = Vec::new();
+    if shape.can_reload {
+        units.push("{name: app, lock: app}".to_owned());
+    } else {
+        commands.push(command("app"));
+    }
+    if shape.has_side {
+        commands.push(command("side"));
+        probes.push(probe("side", 1));
+        edges.push(edge("file[env]", "exec[side]", true));
+        edges.push(edge("exec[side]", "probe[side]", false));
+    }
+    if shape.has_migration {
+        commands.push(command("migrate"));
+        edges.push(edge("file[unit]", "exec[migrate]", true));
+        edges.push(edge("exec[migrate]", app, false));
+    }
+    if !shape.is_clustered {
+        let terms = format!("while: 'probe[app]', service: '{app}', drain: 6s");
+        values.push(format!("{{name: backend, any: '{port}', export: {{{terms}}}}}"));
+    }
+
+    let mut text = "graph: g\nresources:\n".to_owned();
+    let kinds =
+        [("file", files), ("svc", units), ("exec", commands), ("probe", probes), ("value", values)];
+    for (kind, all) in kinds.iter().filter(|(_, all)| !all.is_empty()) {
+        text += &format!("  {kind}: [{}]\n", all.join(", "));
+    }
+    text += &format!("edges: [{}]\n", edges.join(", "));
+    text + &DATABASE_RULE.replace("APP", app)
+}
+
+fn edge(from: &str, to: &str, notify: bool) -> String {
+    let [from, to] = [from, to].map(|id| {
+        let (kind, name) = id.trim_end_matches(']').split_once('[').expect("a kind and a name");
+        format!("{{kind: {kind}, name: {name}}}")
+    });
+    format!("{{from: {from}, to: {to}, notify: {notify}}}")
+}
+
+/// Compiling takes longer than simulating, and most seeds have the same few sites.
+pub(super) fn compile(
+    shape: Shape,
+    release: &Release,
+    host: &HostName,
+    database: usize,
+) -> Rc<HostProgram> {
+    type Key = (String, HostName, usize);
+    thread_local!(static CACHE: RefCell<BTreeMap<Key, Rc<HostProgram>>> = RefCell::default());
+
+    let text = text(shape, release, host);
+    CACHE.with_borrow_mut(|cache| {
+        let entry = cache.entry((text.clone(), host.clone(), database));
+        entry.or_insert_with(|| Rc::new(compile_text(&text, host, database))).clone()
+    })
+}
+
+fn compile_text(text: &str, host: &HostName, database: usize) -> HostProgram {
+    let (program, mistakes) = quorate_site::yaml::parse(text);
+    let program = Arc::new(program.unwrap_or_else(|| panic!("{text}{mistakes:?}")));
+    let me = ThisHost::new(host.clone());
+    let exports = [export(&HostName::parse("db").expect("a host name"), "db", database)];
+    let site = Arc::default();
+    let input = Input::new(&program, &me, &site, &exports);
+    let collected = Collector::default().step(std::time::Duration::ZERO, input).resources;
+
+    let mut graph = graph::compile(&program, &collected).expect("the site has no cycle").graph;
+    // The collected file notifies the service, as `conf` does.
+    let conf = graph.edges.iter().find(|((from, _), edge)| from.name() == "conf" && edge.notify);
+    if let Some(((_, app), edge)) = conf {
+        graph.edges.insert((collected[0].id.clone(), app.clone()), edge.clone());
+    }
+    let (backends, other_exports) = backends::declared(&program, &me, &graph);
+    HostProgram { graph: Arc::new(graph), backends, other_exports }
+}
