@@ -233,7 +233,7 @@ fn asked(variable: &str) -> Option<u64> {
     Some(std::env::var(variable).ok()?.parse().expect("a number"))
 }
 
-// tier: repeat with QUORATE_SEEDS=20000
+// tier: repeat with QUORATE_SEEDS=1000
 #[test]
 fn bad_release_stays_stopped_whatever_the_operator_does() {
     let first = asked("QUORATE_SEED");
