@@ -17,6 +17,7 @@ pub(super) const ABILITY: Ability = Ability::named("template: {{ NAME }}");
 
 /// How many directories deep the search for the files goes. A link may form a cycle.
 const DEPTH_MAX: usize = 8;
+const NO_FILE: &str = "put the file into templates/ beside this file; a text belongs in `content`";
 
 pub(super) struct TemplateChoice {
     pub(super) name: Form,
@@ -47,8 +48,7 @@ impl TemplateChoice {
         let known = self.files.keys().map(|path| path.trim_start_matches("templates/"));
         let help = match nearest(path.trim_start_matches("templates/"), known) {
             Some(near) => format!("did you mean `{near}`?"),
-            None => "put the file into templates/ beside this file; a text belongs in `content`"
-                .to_owned(),
+            None => NO_FILE.to_owned(),
         };
         let message = format!("there is no template `{}`", path.escape_debug());
         Err(Diagnostic::error(self.name.span, message).with_help(help))
@@ -81,6 +81,10 @@ impl Reader<'_> {
             let is_declaration = !path.contains('/') && path.ends_with(".yaml") && end.is_empty();
             has_start && path.ends_with(end) && !is_declaration
         });
+        if paths.is_empty() {
+            let found = Diagnostic::error(value.span, "`template` matches no file of the site");
+            self.sink.add(found.with_help(NO_FILE));
+        }
 
         let mut files = BTreeMap::new();
         for path in paths {
