@@ -117,7 +117,8 @@ pub(crate) async fn make(
         };
         if trusts_voters { Ok(()) } else { Err(error) }
     };
-    let issuers = known.voters.iter().filter(|voter| !addresses.seeds.contains(voter));
+    // A voter without TLS issues no certificate, and may be this host under its former URL.
+    let issuers = known.voters.iter().filter(|voter| voter.tls && !addresses.seeds.contains(voter));
     let issuers = Vec::from_iter(addresses.seeds.iter().chain(issuers).cloned());
     if !cold {
         examined.await?;
