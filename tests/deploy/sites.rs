@@ -441,7 +441,8 @@ fn failing_gather_template_stops_the_deploy() {
     // Only the placeholder has too few words.
     gather("{% for e in exports %}{{ (e.fields.any | split)[3] }}{% endfor %}").exits(0);
     site(&cluster, &KEYS.replace("{{ outputs.key }}", "x").replace("join(' ', 'host')", "first"));
-    cluster.deploy(&[]).exits(1).says("the `gather` template of file[hosts] fails");
+    let said = cluster.deploy(&[]).exits(1).says("the `gather` template of file[hosts] fails");
+    said.says("`e.fields.FIELD`");
 }
 
 #[test]

@@ -38,6 +38,13 @@ pub(super) fn error(
             && !rule.kinds.iter().any(|kind| with_placeholders.contains(kind.as_str()));
         let is_unset = cause.starts_with("vars.") || cause.starts_with("params.");
         let message = format!("the `gather` template of {id} fails: {cause}");
-        (is_exact || is_unset).then(|| Diagnostic::error(rule.span, message))
+        let mut found = Diagnostic::error(rule.span, message);
+        if !is_unset {
+            found = found.with_help(
+                "an export `e` has `e.host`, `e.name`, `e.fields.FIELD` and `e.labels.KEY`; \
+                 compare the name with the resource that exports it",
+            );
+        }
+        (is_exact || is_unset).then_some(found)
     })
 }

@@ -81,6 +81,10 @@ impl Screen {
         // After Ctrl-C, the nodes vanish. That is no failure.
         lab::wait_if_ending();
         if !report.replaces(&self.shown.borrow()) {
+            // Each mistake answers a save, and silence would look as if the save was missed.
+            if report.state == State::Mistake && !self.is_json {
+                self.line("MISTAKE", "the same as before this save");
+            }
             return;
         }
 
