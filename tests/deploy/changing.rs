@@ -163,6 +163,7 @@ fn failed_deploy_says_that_it_stays_active() {
 #[ignore = "needs etcd"]
 fn rollback_advice_names_the_hosts_left_without_a_deploy() {
     let cluster = Cluster::new();
+    cluster.write("files/motd", "one");
     cluster.also_runs(&[("h2", "false")]);
     let said =
         cluster.deploy(&["--on", "h2"]).exits(6).says("deploy 1 stays active; fix the cause");

@@ -247,7 +247,8 @@ fn only_deployers_ask_and_read_answers_with_auth() {
             }
         }
     });
-    assert_eq!(answers, 6);
+    // Each of two hosts answers the deploy about its failure and its rules, and both commands.
+    assert_eq!(answers, 8);
 }
 
 /// Enables authentication. Returns whether the cluster's etcd enforces permissions.

@@ -238,7 +238,8 @@ struct Submit {
 
 #[derive(clap::Args)]
 struct Output {
-    /// How long to wait for the hosts [default: 1m, plus the longest `timeout` of their probes]
+    /// How long to wait for the hosts. Without this flag, the longest `timeout` of their probes is
+    /// added to the default [default: 1m]
     #[arg(long, value_name = "DURATION", value_parser = flags::seconds(0..))]
     wait: Option<Duration>,
     #[arg(shared = Flag::Json)]
