@@ -90,12 +90,12 @@ fn example_in_the_packaged_file_takes_the_keys_of_sites() {
 
 /// The sites below a folder of the repository.
 fn sites_below(folder: &Path, found: &mut Vec<PathBuf>) {
-    for entry in fs::read_dir(folder).unwrap() {
-        let path = entry.unwrap().path();
+    for entry in fs::read_dir(folder).expect("a folder") {
+        let path = entry.expect("an entry").path();
         if path.is_dir() {
             sites_below(&path, found);
         } else if path.extension().is_some_and(|extension| extension == "yaml")
-            && quorate::expand::is_site(&fs::read_to_string(&path).unwrap())
+            && quorate::expand::is_site(&fs::read_to_string(&path).expect("a text"))
         {
             found.push(path);
         }

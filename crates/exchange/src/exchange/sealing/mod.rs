@@ -212,7 +212,7 @@ impl Sealer<'_> {
 }
 
 fn without_keys(hosts: &BTreeSet<String>) -> String {
-    let names = quorate_base::ident::listed(&Vec::from_iter(hosts.iter().cloned()));
+    let names = quorate_base::ident::listed(hosts.iter().cloned());
     match hosts.len() {
         1 => format!("its recipient {names} has no public key yet"),
         _ => format!("its recipients {names} have no public keys yet"),
