@@ -363,10 +363,13 @@ impl Machines {
         }
     }
 
-    /// The addresses of machines in a command that belong to no node.
+    /// The addresses of machines in a command that belong to no node. A floating address that the
+    /// command adds needs none.
     pub(super) fn unknown_addresses<'c>(&self, command: &'c str) -> Vec<&'c str> {
+        let floating = network::floating_addresses(command);
+        let is_known = |text: &str| self.hosts.contains_key(text) || floating.contains(&text);
         let addresses = ADDRESS.find_iter(command).map(|address| address.as_str());
-        addresses.filter(|text| is_of_machine(text) && !self.hosts.contains_key(*text)).collect()
+        addresses.filter(|text| is_of_machine(text) && !is_known(text)).collect()
     }
 
     /// The node with this name. `host2` also means `node2`.

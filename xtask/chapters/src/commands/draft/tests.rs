@@ -207,6 +207,12 @@ fn table_of_names_and_addresses_gives_the_nodes() {
 }
 
 #[test]
+fn adding_a_floating_address_is_no_open_question() {
+    assert_eq!(marks_for_one_node("```sh|ip address add 192.168.7.100/32 dev eth0|```"), "");
+    assert!(marks_for_one_node("```sh|ping -c 1 192.168.7.100|```").contains("does a node have"));
+}
+
+#[test]
 fn mark_that_the_checker_rejects_is_withdrawn() {
     let prompts = "```console|a@web:~$ ls|```|```console|a@db:~$ ls|a@all:~$ ls|```";
     assert!(comments(prompts).contains("skip reason=\"the prompt names all; add that name"));
