@@ -101,6 +101,48 @@ fn engine_reset_starts_the_page_again_on_new_nodes() {
     assert_eq!(Vec::from_iter(notes.iter().map(|note| &note["line"])), [5]);
 }
 
+#[test]
+#[ignore = "needs a container engine"]
+fn engine_page_has_files_pictures_and_provenance() {
+    let book = Book::new("figures", "nodes = 1", "");
+    book.write("src/figures.md", include_str!("pages/figures.md"));
+    book.write("src/shop.conf", "name = shop\nport = 80\n");
+    let first = "<!-- quorate: nodes = ['web', 'db'] -->\n\
+                 <!-- quorate: file=first.conf to=/etc/first.conf node=db hide -->\n";
+    book.write("src/parts/first.md", first);
+    book.write("src/parts/first.conf", "first\n");
+    book.write("src/SUMMARY.md", "- [A](figures.md)\n- [B](parts/first.md)\n");
+    run(&mut book.shell(COMMIT), 0);
+
+    let fresh = report(&book, "", 0);
+    let pictures = &fresh["pages"][0]["pictures"];
+    let drawn = ["class=\"node off\" data-node=\"web\"", ">name = shop</text>", "class=\"cut\""];
+    assert_has(pictures[0]["svg"].as_str().unwrap(), &drawn);
+    assert_eq!(&report(&book, "", 0)["pages"][0]["pictures"], pictures, "from the cache");
+    let page = book.page();
+    assert_has(&page, &drawn);
+    assert_has(&page, &["<table class=\"provenance\">", "db · saved"]);
+
+    book.write("src/shop.conf", "name = shop\nport = 81\n");
+    assert_has(&book.page(), &["not drawn yet", "They were not checked"]);
+    assert_has(&book.run("check", 1), &["figures.md:5", "differs from line 2 of shop.conf"]);
+}
+
+#[test]
+#[ignore = "needs a container engine"]
+fn engine_hidden_output_notices_a_silent_server() {
+    let project = Book::empty("p");
+    let page = "<!-- quorate: nodes = 2 -->\n<!-- quorate: run bg=shop node=all -->\n\
+                ```sh\nsh -c 'echo starting; echo ready; sleep 600'\n```\n\
+                <!-- quorate: stop shop -->\n";
+    project.write("p.md", page);
+    project.run("accept --hidden --yes p.md", 0);
+    assert_has(&project.read("p.md"), &["```\n<!-- quorate: expect\nready\n-->"]);
+
+    project.write("p.md", project.read("p.md").replace("echo ready; ", ""));
+    assert_has(&project.run("check p.md", 1), &["missing: ready"]);
+}
+
 // tier: long
 #[test]
 #[ignore = "needs a container engine"]
@@ -111,7 +153,8 @@ fn engine_manual_shows_the_check_in_mkdocs_and_hugo() {
         rest.split_once("```").unwrap().0
     };
     let project = Book::empty("p");
-    let page = format!("---\ntitle: Shop\n---\n\n{PAGE}");
+    let picture = "<!-- quorate: picture caption=Nodes -->";
+    let page = format!("---\ntitle: Shop\n---\n\n{PAGE}\n{picture}\n\n");
     project.write("docs/shop.md", &page);
     report(&project, "docs", 0);
     project.write("docs/edited.md", page + "More words.\n");

@@ -112,12 +112,14 @@ struct Ready {
 impl Ready {
     /// The block at which an edited page goes on. `None` if it needs new nodes: the header asks for
     /// others, or an event would have to be undone.
-    fn continues_at(&self, page: &Chapter) -> Option<usize> {
+    fn continues_at(&self, page: &Chapter, files: &Files) -> Option<usize> {
         let (old, new) = (&self.chapter.header, &page.header);
         let pairs = self.chapter.blocks.iter().zip(&page.blocks).take(self.passed);
         let is_same = |(one, other): &(&Block, &Block)| {
             let values = |header: &Header| header.values.used(&one.frame.body.join("\n"));
-            one.digest == other.digest && values(old) == values(new)
+            one.digest == other.digest
+                && values(old) == values(new)
+                && shown(one, &self.files) == shown(other, files)
         };
         let first = sessions::start_for(&page.blocks, pairs.take_while(is_same).count());
         let mut undone = self.chapter.blocks[first..self.left.len()].iter();
@@ -258,13 +260,14 @@ impl Author<'_> {
 
     /// Runs a page from its first block that is edited or has not passed, on the same nodes.
     fn edited_page(&mut self, text: &Text) -> anyhow::Result<()> {
-        let (start, chapter) = (Instant::now(), &text.0.chapter);
+        let (Page { chapter, .. }, files) = text;
+        let start = Instant::now();
         if chapter.header.making == Making::Nothing {
             return Ok(());
         }
 
         let own = self.ready.take().filter(|ready| ready.chapter.name == chapter.name);
-        let kept = own.and_then(|ready| Some((ready.continues_at(chapter)?, ready)));
+        let kept = own.and_then(|ready| Some((ready.continues_at(chapter, files)?, ready)));
         let (first, mut ready) = match kept {
             Some(kept) => kept,
             None => (0, self.prepare(text, 0)?),
@@ -279,7 +282,7 @@ impl Author<'_> {
         let result = if verdict.drifts.is_empty() { "passes" } else { "fails" };
         let seconds = start.elapsed().as_secs_f64();
         eprintln!("{}  {result} after {seconds:.1} s; ready for the next edit", chapter.name);
-        self.ready = Some(Ready { chapter: chapter.clone(), ..ready });
+        self.ready = Some(Ready { chapter: chapter.clone(), files: files.clone(), ..ready });
         Ok(())
     }
 

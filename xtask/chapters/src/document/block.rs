@@ -24,6 +24,17 @@ pub struct Chapter {
     pub(crate) skipped: Vec<Skipped>,
 }
 
+impl Chapter {
+    /// How many lines of the source are its own. The pages that run before a page follow them.
+    pub(crate) fn own_lines(&self) -> usize {
+        let origins = &self.source.origins;
+        if !self.header.dialect.has_marks {
+            return origins.len();
+        }
+        origins.partition_point(|at| at.file == origins[0].file)
+    }
+}
+
 /// Commands that a reader would run, but a check does not.
 #[derive(Clone, Debug)]
 pub(crate) struct Skipped {
@@ -440,10 +451,12 @@ pub(crate) enum Role {
 }
 
 /// A repository file that a block displays on the page.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Shown {
-    /// Path from the repository's root.
+    /// The path as the text writes it. For an inline file, only a name for messages.
     pub path: String,
+    /// Whether the block of a page holds the text, so that the project has no such file.
+    pub(crate) is_inline: bool,
     /// The destination path, if the file is copied to nodes.
     pub to: Option<String>,
     /// First and last line shown, counted from 1. `None` shows the whole file.

@@ -16,8 +16,6 @@ pub(crate) struct Dialect {
     pub(crate) is_explicit: bool,
     /// Whether the words `event`, `picture`, `mode` and `owner` exist.
     pub(crate) has_events: bool,
-    /// Whether a block for a file holds its text, and not its path.
-    pub(crate) has_inline_files: bool,
     pub(crate) paths: PathStart,
     pub(crate) shell: Lifetime,
     /// Whether a failed command stops even a run that compares nothing.
@@ -53,7 +51,6 @@ impl Dialect {
         has_marks: false,
         is_explicit: true,
         has_events: false,
-        has_inline_files: false,
         paths: PathStart::Project,
         shell: Lifetime::Command,
         stops_at_failure: false,
@@ -74,7 +71,6 @@ impl Dialect {
 
     pub(crate) const PAGE: Dialect = Dialect {
         has_marks: true,
-        has_inline_files: true,
         paths: PathStart::Page,
         shell: Lifetime::Page,
         events_excuse_servers: false,

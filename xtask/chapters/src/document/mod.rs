@@ -454,16 +454,25 @@ impl Reader<'_> {
     }
 
     fn file(&mut self, place: &Place) -> Action {
-        let path = self.text("file").unwrap_or_default();
-        if !self.body().is_empty() && !self.header.dialect.has_inline_files {
+        let Dialect { has_marks, paths, .. } = self.header.dialect;
+        let has_no_path = |word: &Attribute| word.key == "file" && word.value.is_none();
+        let is_inline = has_marks && self.attributes.iter().any(has_no_path);
+        let path = if is_inline {
+            self.take("file");
+            format!("at line {}", self.open + 1)
+        } else {
+            self.text("file").unwrap_or_default()
+        };
+        if !self.body().is_empty() && !has_marks {
             self.wrong("the block is not closed before the next one");
         }
-        if self.header.dialect.paths != PathStart::Project {
-            if path.starts_with('/') {
-                self.wrong("`file` must be relative to the book's directory");
-            }
-        } else if path.starts_with('/') || path.split('/').any(|part| part == "..") {
-            self.wrong("`file` must be relative to the repository's root, without `..`");
+        let (start, may_go_up) = match paths {
+            PathStart::Project => ("the repository's root, without `..`", false),
+            PathStart::Book => ("the book's directory", true),
+            PathStart::Page => ("the page", true),
+        };
+        if path.starts_with('/') || (!may_go_up && path.split('/').any(|part| part == "..")) {
+            self.wrong(&format!("`file` must be relative to {start}"));
         }
         let lines = self.text("lines").and_then(|text| {
             let found = range(&text);
@@ -488,7 +497,7 @@ impl Reader<'_> {
             self.wrong("`mode` must be three or four octal digits, like 755");
         }
         let owner = to.as_ref().and_then(|_| self.text("owner"));
-        Action::File(Shown { path, to, lines, mode, owner, saving: self.saving() })
+        Action::File(Shown { path, is_inline, to, lines, mode, owner, saving: self.saving() })
     }
 
     /// The words `append` and `replace` of a page.

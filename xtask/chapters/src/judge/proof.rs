@@ -1,6 +1,12 @@
-//! Finds the pages that pass although they only show that their servers have started.
+//! Finds the pages that pass although they only show that their servers have started, or although
+//! their readers would lack a package.
+
+use std::sync::LazyLock;
+
+use regex::Regex;
 
 use super::servers::{is_client, steps};
+use crate::document::marks;
 use crate::document::syntax::{self, Command};
 use crate::document::{Action, Block, Chapter, Mode, Problem, Role, Step};
 use crate::record::StepPlace;
@@ -74,6 +80,52 @@ pub(crate) fn notes(chapter: &Chapter, daemons: &[StepPlace]) -> Vec<Problem> {
     notes
 }
 
+/// Names the packages that only the header installs. A text that never shows apt is taken to leave
+/// the installation to its readers, and gets no note.
+pub(crate) fn package_note(chapter: &Chapter) -> Option<Problem> {
+    static APT: LazyLock<Regex> = LazyLock::new(|| {
+        let call = r"\bapt(?:-get|itude)?(?: +-\S+)* +(?:install|update)\b";
+        Regex::new(&format!(r"{call}((?:\\\n|.)*)")).expect("a constant")
+    });
+    let machines = chapter.header.machines.as_ref()?;
+
+    // Such commands are usually skipped, or stand in a sentence, so the blocks do not have them.
+    let mut lines = chapter.source.lines.clone();
+    let whole = lines.join("\n");
+    for block in chapter.blocks.iter().filter(|block| block.hide) {
+        lines[block.span.0..=block.span.1].fill(String::new());
+    }
+    if !APT.is_match(&lines.join("\n")) {
+        return None;
+    }
+    let is_separator = |c: char| !c.is_ascii_alphanumeric() && !"+-.".contains(c);
+    let mut installed = Vec::new();
+    for call in APT.captures_iter(&whole) {
+        installed.extend(call.get(1)?.as_str().split(is_separator));
+    }
+
+    // Shared settings and earlier pages may bring packages that this page does not need.
+    let (keys, at) = marks::keys_of(&chapter.source).ok()??;
+    let own = keys.get("packages")?.as_array()?;
+    let mut missing = Vec::new();
+    for name in &machines.packages {
+        let is_own = own.iter().any(|item| item.as_str() == Some(name));
+        if is_own && !installed.contains(&name.as_str()) {
+            missing.push(name.as_str());
+        }
+    }
+    if missing.is_empty() {
+        return None;
+    }
+
+    let names = missing.join(" ");
+    let text = format!(
+        "the text uses apt, but only the header installs `{names}`; show readers `apt install \
+         {names}`, or put that into a hidden block if they do not need it"
+    );
+    Some(Problem::new(at, text))
+}
+
 /// Whether the text shows that a step starts a server, or gives it a new configuration.
 fn starts_server(block: &Block, step: &Step) -> bool {
     let command = Command::of(&step.command);
@@ -105,6 +157,29 @@ mod tests {
         let text = format!("<!-- quorate: nodes = 2 -->\n{}\n", text.replace('|', "\n"));
         let page = crate::document::marks::read("p.md", &text, &|_| Ok(String::new())).unwrap();
         notes(&page, daemons).iter().map(|note| note.at.line).collect()
+    }
+
+    #[test]
+    fn package_that_only_the_header_installs_is_named() {
+        let skipped = "<!-- quorate: skip reason=a -->|```console";
+        for (text, expected) in [
+            (format!("{skipped}|$ sudo apt install -y nginx|```"), Some("jq")),
+            (format!("{skipped}|root@a:~# apt-get update|```"), Some("nginx jq")),
+            (format!("{skipped}|$ apt-get -y install nginx-doc \\|  jq=1.7|```"), Some("nginx")),
+            ("Run `apt install nginx`.|<!-- quorate: setup|apt install jq|-->".to_owned(), None),
+            ("<!-- quorate: setup|apt install jq|-->".to_owned(), None),
+            ("You need nginx.".to_owned(), None),
+        ] {
+            let text = format!("<!-- quorate: packages = ['nginx', 'jq'] -->|{text}|");
+            let read = |path: &str| match path {
+                marks::shared::FILE => Ok("packages = ['git']".to_owned()),
+                _ => Err(std::io::ErrorKind::NotFound.into()),
+            };
+            let page = marks::read("p.md", &text.replace('|', "\n"), &read).unwrap();
+            let note = package_note(&page);
+            let names = note.as_ref().and_then(|note| note.message.split('`').nth(1));
+            assert_eq!(names, expected, "{text}");
+        }
     }
 
     #[test]

@@ -197,12 +197,25 @@ fn hidden_output_pins_no_order_id_date_or_version() {
 }
 
 #[test]
+fn hidden_output_of_a_server_is_its_last_common_line() {
+    for (mark, first, second, wanted) in [
+        ("bg=a", "hello|pid 812 is ready|retry", "hello|pid 977 is ready", "pid [..] is ready"),
+        ("bg=a node=all", "h1:|up|leader|h2:|up|follower", "h1:|up|leader|h2:|up|follower", "up"),
+    ] {
+        let [first, second] = [first, second].map(|run| Vec::from_iter(run.split('|')));
+        let text = with_hidden(mark, "serve", &first, &second);
+        assert!(text.contains(&format!("```\n<!-- quorate: expect\n{wanted}\n-->")), "{text}");
+    }
+}
+
+#[test]
 fn hidden_output_that_proves_nothing_is_listed() {
     for (mark, command, [first, second], why) in [
         ("eventually=15s", "show", ["old", "old"], "write the line to wait for"),
         ("wait=15s", "show", ["old", "old"], "write the line to wait for"),
         ("", "sudo apt install curl", ["0 upgraded", "0 upgraded"], "apt"),
         ("", "show", ["812", "977"], "no line"),
+        ("bg=a", "serve", ["", ""], "no line"),
     ] {
         let mut chapter = short_page(&format!("@run {mark}¶```sh¶{command}¶```"));
         hidden::collect(&mut chapter);

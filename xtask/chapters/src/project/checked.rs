@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Project, directory, host_files, inputs, records};
 use crate::document::{Chapter, Header, Making, Place, digest, sum};
-use crate::record::StepPlace;
 use crate::record::check::{CheckRecord, Circumstances};
+use crate::record::{Pictures, StepPlace};
 
 /// What a check has noted about a chapter.
 #[derive(Serialize, Deserialize)]
@@ -23,6 +23,8 @@ pub(crate) struct Note {
     /// The commands that have left a server running.
     #[serde(default)]
     pub(crate) daemons: Vec<StepPlace>,
+    #[serde(default)]
+    pub(crate) pictures: Pictures,
     /// See [`key`]. Without one, the next check runs the chapter again.
     pub(crate) key: Option<String>,
     /// The names of the redaction rules that matched.
@@ -82,10 +84,16 @@ pub(crate) fn record(project: &Project, chapter: &Chapter) -> Option<CheckRecord
     if !dialect.shows_real_values || making == Making::Nothing {
         return None;
     }
+    if dialect.is_recorded && !has_commands {
+        return None;
+    }
 
-    let circumstances = current(project, chapter).map(|note| note.circumstances);
-    let is_known = if dialect.is_recorded { has_commands } else { circumstances.is_some() };
-    is_known.then(|| CheckRecord::passed(chapter, circumstances))
+    match current(project, chapter) {
+        Some(Note { circumstances, pictures, .. }) => {
+            Some(CheckRecord { pictures, ..CheckRecord::passed(chapter, Some(circumstances)) })
+        }
+        None => dialect.is_recorded.then(|| CheckRecord::passed(chapter, None)),
+    }
 }
 
 pub(crate) fn current(project: &Project, chapter: &Chapter) -> Option<Note> {

@@ -12,9 +12,7 @@ use crate::record::{self, FileRecord, Files};
 /// The blocks that show or copy a file, each with its path.
 pub(crate) fn file_blocks(chapter: &Chapter) -> impl Iterator<Item = (&Block, &String)> {
     chapter.blocks.iter().filter_map(|block| match &block.action {
-        Action::File(shown) if !chapter.header.dialect.has_inline_files => {
-            Some((block, &shown.path))
-        }
+        Action::File(shown) if !shown.is_inline => Some((block, &shown.path)),
         _ => None,
     })
 }

@@ -7,7 +7,7 @@ use std::fs;
 use serde::{Deserialize, Serialize};
 
 use super::{Project, git, records};
-use crate::document::{Chapter, digest};
+use crate::document::digest;
 
 /// The name of the file that holds the [`Stamp`]. The file is written to the folder for generated
 /// files, and copied next to the built pages.
@@ -45,14 +45,6 @@ pub(crate) struct Stamp {
     pub elapsed: BTreeMap<String, f64>,
     /// Blocks that are shown but not run, with the reason.
     pub(crate) not_run: BTreeMap<String, String>,
-}
-
-impl Stamp {
-    /// The total run time of a chapter's blocks, including the time spent waiting.
-    pub(crate) fn seconds(&self, chapter: &Chapter) -> f64 {
-        let ids = chapter.blocks.iter().filter_map(|block| block.id.as_ref());
-        ids.filter_map(|id| self.elapsed.get(id)).sum()
-    }
 }
 
 /// Reads the [`Stamp`] of the last verification of the whole book. The stamp may belong to another

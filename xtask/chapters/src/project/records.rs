@@ -5,7 +5,7 @@ use std::{fs, io};
 use anyhow::Context as _;
 
 use super::{Page, Project, examples};
-use crate::document::{Language, Rules};
+use crate::document::{Chapter, Language, Rules};
 use crate::record::{self, ChapterRecord};
 use lab::paths::Exit;
 
@@ -25,6 +25,14 @@ pub(crate) fn read(project: &Project, chapter: &str) -> anyhow::Result<ChapterRe
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(ChapterRecord::default()),
         Err(error) => Err(error).with_context(|| format!("cannot read {path}")),
     }
+}
+
+/// Like [`read`], but a page has no recorded output.
+pub(crate) fn read_for(project: &Project, chapter: &Chapter) -> anyhow::Result<ChapterRecord> {
+    if !chapter.header.dialect.is_recorded {
+        return Ok(ChapterRecord::default());
+    }
+    read(project, &chapter.name)
 }
 
 /// The names of all chapters that have a file with recorded output, sorted alphabetically.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::Pictures;
 use crate::document::{Action, Block, Chapter, Layout, Place};
 
 /// When a check ran, and with which software.
@@ -69,6 +70,7 @@ pub(crate) struct CheckRecord {
     pub(crate) has_passed: bool,
     /// In the order of the text.
     pub(crate) blocks: Vec<CheckedBlock>,
+    pub(crate) pictures: Pictures,
 }
 
 /// What has become of a block that is meant to run.
@@ -83,7 +85,7 @@ impl CheckRecord {
     /// The record of a run in which every block has passed.
     pub(crate) fn passed(chapter: &Chapter, circumstances: Option<Circumstances>) -> CheckRecord {
         let blocks = checked_blocks(chapter, &|_| Reached::Passed);
-        CheckRecord { circumstances, has_passed: true, blocks }
+        CheckRecord { circumstances, has_passed: true, blocks, pictures: Pictures::new() }
     }
 
     /// How many of the blocks that readers see have this result.
@@ -151,7 +153,7 @@ fn checked_block(chapter: &Chapter, block: &Block, reached: Reached) -> Option<C
     };
 
     // The pages that run before a page are no part of what its readers see.
-    let is_earlier = chapter.header.dialect.has_marks && block.at.file != chapter.source.at(0).file;
+    let is_earlier = block.span.0 >= chapter.own_lines();
     let at = block.shown_at.map_or_else(|| block.at.clone(), |line| chapter.source.at(line));
     let mut steps = block.console().into_iter().flat_map(|console| &console.steps);
     Some(CheckedBlock {

@@ -13,6 +13,9 @@ pub(crate) type Outputs = BTreeMap<usize, Seen>;
 /// The position of a block, and the line of one of its steps.
 pub(crate) type StepPlace = (usize, usize);
 
+/// What each picture of a page shows, by the index of the line at which its mark starts.
+pub(crate) type Pictures = BTreeMap<usize, Vec<String>>;
+
 /// The results of a chapter.
 #[derive(Debug, Default)]
 pub(crate) struct Observed {
@@ -24,6 +27,8 @@ pub(crate) struct Observed {
     pub(crate) late: Vec<(usize, Finding)>,
     /// The commands that have left a server running.
     pub(crate) daemons: Vec<StepPlace>,
+    /// Empty for a chapter, whose pictures come from its file in `verified/`.
+    pub(crate) pictures: Pictures,
     /// The output of the servers, by the name of a log file.
     pub(crate) logs: BTreeMap<String, Vec<String>>,
     /// The names of the redaction rules that matched some output.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::{ansi, checked, escape, lines, picture, player, tables, timeline, topology};
-use crate::document::{Action, Block, Chapter, Console, Dialect, Mode, Rules, Shown};
+use crate::document::{Action, Block, Chapter, Console, Dialect, Mode, Picture, Rules, Shown};
 use crate::judge::{Drift, stale};
 use crate::project::provenance::Stamp;
 use crate::record::check::CheckRecord;
@@ -126,9 +126,12 @@ fn provenance_html(stamp: Option<&Stamp>) -> String {
         ("commit".to_owned(), format!("{}{dirty}", code(&stamp.commit))),
         ("began".to_owned(), escape(&stamp.started)),
         ("ended".to_owned(), escape(&stamp.ended)),
-        ("image of the nodes".to_owned(), code(&stamp.image)),
-        ("supported faults".to_owned(), escape(&stamp.faults.join(", "))),
     ];
+    // Only nodes with an agent have these two.
+    if !stamp.image.is_empty() {
+        rows.push(("image of the nodes".to_owned(), code(&stamp.image)));
+        rows.push(("supported faults".to_owned(), escape(&stamp.faults.join(", "))));
+    }
     rows.extend(stamp.versions.iter().map(|(name, version)| (name.clone(), escape(version))));
     let digests = stamp.digests.iter();
     rows.extend(digests.map(|(name, sum)| (format!("SHA-256 of {name}"), code(sum))));
@@ -157,13 +160,16 @@ pub(crate) fn html(chapter: &Chapter, block: &Block, sources: &Sources<'_>) -> S
     };
     let record = sources.record.blocks.iter().find(is_own);
     let steps = record.map(|record| record.steps.as_slice()).unwrap_or_default();
+    // A page has no recorded output, so its pictures come from its last check.
+    let drawn = sources.checked.as_ref().and_then(|record| record.pictures.get(&block.span.0));
+    let lines = steps.first().map(|step| &step.lines).or(drawn).map_or(&[][..], Vec::as_slice);
     let dialect = chapter.header.dialect;
     match &block.action {
         Action::Console(console) if record.is_none() => {
             let place = format!("{} · not run yet", place(block, dialect));
             typed("", &place, console, &commands(prompted(console).lines()))
         }
-        action if record.is_none() && action.has_output() => {
+        action if record.is_none() && drawn.is_none() && action.has_output() => {
             "<div class=\"event\"><p>This picture is not drawn yet.</p></div>\n\n".to_owned()
         }
         Action::Console(console) => console_html(block, console, steps, dialect, sources),
@@ -172,46 +178,22 @@ pub(crate) fn html(chapter: &Chapter, block: &Block, sources: &Sources<'_>) -> S
             let text = if text.trim().is_empty() { sentence(event, *is_reset) } else { text };
             format!("<div class=\"event\">\n\n{text}\n\n</div>\n\n")
         }
-        Action::Picture(picture) => {
-            let lines = steps.first().map(|step| step.lines.as_slice()).unwrap_or_default();
-            format!(
-                "<figure class=\"picture\" id=\"{}\">{}<figcaption>{}</figcaption></figure>\n\n",
-                escape(&block.label()),
-                picture::svg(lines, &picture.caption),
-                escape(&picture.caption),
-            )
+        Action::Picture(Picture { caption, .. }) => {
+            figure("picture", block, &picture::svg(lines, caption), caption)
         }
         Action::File(shown) => file_html(block, shown, sources.files),
         Action::Topology { caption } => {
-            let lines = steps.first().map(|step| step.lines.clone()).unwrap_or_default();
-            let svg = topology::svg(&lines, caption);
-            let (id, caption) = (escape(&block.label()), escape(caption));
-            format!(
-                "<figure class=\"topology\" id=\"{id}\">{svg}<figcaption>{caption}</figcaption>\
-                 </figure>\n\n"
-            )
+            figure("topology", block, &topology::svg(lines, caption), caption)
         }
         Action::Timeline { caption } => {
-            let lines = steps.first().map(|step| step.lines.clone()).unwrap_or_default();
-            let svg = timeline::svg(&lines, caption);
-            let (id, caption) = (escape(&block.label()), escape(caption));
-            format!(
-                "<figure class=\"timeline\" id=\"{id}\">{svg}<figcaption>{caption}</figcaption>\
-                 </figure>\n\n"
-            )
+            figure("timeline", block, &timeline::svg(lines, caption), caption)
         }
-        Action::Recording(clip) => {
-            let lines = steps.first().map(|step| step.lines.as_slice()).unwrap_or_default();
-            player::html(block.id.as_deref(), lines, &clip.caption)
-        }
+        Action::Recording(clip) => player::html(block.id.as_deref(), lines, &clip.caption),
         Action::Replay { of, caption } => {
             let lines = sources.replayed.get(of).map(Vec::as_slice).unwrap_or_default();
             player::html(block.id.as_deref(), lines, caption)
         }
-        Action::Made { made, caption } => {
-            let lines = steps.first().map(|step| step.lines.as_slice()).unwrap_or_default();
-            tables::html(made, &block.label(), lines, caption)
-        }
+        Action::Made { made, caption } => tables::html(made, &block.label(), lines, caption),
         Action::Provenance => provenance_html(sources.stamp),
         Action::NotRun(reason) => {
             let body = &block.frame.body;
@@ -222,6 +204,14 @@ pub(crate) fn html(chapter: &Chapter, block: &Block, sources: &Sources<'_>) -> S
             pre("", &format!("not run: {}", escape(reason)), &block.language, &text)
         }
     }
+}
+
+fn figure(class: &str, block: &Block, svg: &str, caption: &str) -> String {
+    format!(
+        "<figure class=\"{class}\" id=\"{}\">{svg}<figcaption>{}</figcaption></figure>\n\n",
+        escape(&block.label().replace(' ', "-")),
+        escape(caption)
+    )
 }
 
 /// Tells an event whose block has no text.

@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 
 use similar::{Algorithm, DiffOp};
 
+use super::chapter::{Sources, html};
 use super::escape;
 use crate::document::marks::comments;
 use crate::document::markup::Part;
-use crate::document::{Chapter, Edit, edit};
+use crate::document::{Action, Chapter, Edit, edit};
 use crate::record::check::{BlockResult, CheckRecord, CheckedBlock};
 use crate::record::software;
 use lab::ui::counted;
@@ -149,20 +150,35 @@ impl Label {
     }
 }
 
-/// The labels of a page with marks. They go into the text that mdBook passes, so that the work of
-/// its includes and of other preprocessors stays.
+/// The labels and figures of a page with marks. They go into the text that mdBook passes, so that
+/// the work of its includes and of other preprocessors stays.
 #[derive(Clone, Debug)]
-pub(super) struct PageLabels {
+pub(super) struct PageAdditions {
     source: Vec<String>,
     edits: Vec<Edit>,
+    /// Whether the page has a picture or a table, and so needs the style sheet.
+    pub(super) has_figures: bool,
 }
 
-impl PageLabels {
-    pub(super) fn of(chapter: &Chapter, record: &CheckRecord) -> PageLabels {
-        let labels = labels(chapter, record);
-        let edits = labels.iter().map(|(line, label)| label.before(chapter, *line)).collect();
-        let own = chapter.source.origins.partition_point(|at| at.file == chapter.source.at(0).file);
-        PageLabels { source: chapter.source.lines[..own].to_vec(), edits }
+impl PageAdditions {
+    pub(super) fn of(chapter: &Chapter, sources: &Sources<'_>) -> PageAdditions {
+        let own = chapter.own_lines();
+        let mut edits = Vec::new();
+        for block in chapter.blocks.iter().filter(|block| block.span.0 < own) {
+            if matches!(block.action, Action::Picture(_) | Action::Provenance) {
+                // As for a label, the comment lets one line of HTML stand anywhere.
+                let figure = html(chapter, block, sources).replace('\n', "");
+                let line = format!("<!-- checked --><div>{figure}</div>");
+                edits.push(comments::line_before(&chapter.source, block.span.0, &line, false));
+            }
+        }
+        let has_figures = !edits.is_empty();
+
+        if let Some(record) = &sources.checked {
+            let labels = labels(chapter, record);
+            edits.extend(labels.iter().map(|(line, label)| label.before(chapter, *line)));
+        }
+        PageAdditions { source: chapter.source.lines[..own].to_vec(), edits, has_figures }
     }
 
     pub(super) fn put_into(&self, text: &str) -> String {
@@ -212,6 +228,21 @@ mod tests {
         };
         let record = CheckRecord::passed(&page, Some(circumstances));
         (page, record)
+    }
+
+    fn built(page: &Chapter, checked: Option<CheckRecord>, given: &str) -> String {
+        let (record, files, rules) = Default::default();
+        let sources = Sources { checked, ..Sources::of(&record, &files, &rules) };
+        PageAdditions::of(page, &sources).put_into(given)
+    }
+
+    #[test]
+    fn page_shows_only_a_picture_that_a_check_has_drawn() {
+        let (page, mut record) = checked("<!-- quorate: picture caption=Both|web -> db|-->");
+        record.pictures.insert(1, vec!["node web running".into(), "node db off".into()]);
+        let text = page.source.text();
+        assert!(built(&page, Some(record), &text).contains("node off\" data-node=\"db\""));
+        assert!(built(&page, None, &text).contains("not drawn yet"));
     }
 
     #[test]
@@ -272,7 +303,7 @@ mod tests {
         ] {
             let (page, record) = checked(text);
             let given = page.source.text().replace("{{#include words.md}}", "Only\n\nwords.");
-            let labelled = PageLabels::of(&page, &record).put_into(&given);
+            let labelled = built(&page, Some(record), &given);
             assert_eq!(html(&labelled), (1, html(&given).1), "{labelled}");
         }
     }

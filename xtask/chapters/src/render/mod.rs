@@ -15,7 +15,7 @@ pub(crate) mod tour;
 
 use std::collections::BTreeMap;
 
-use self::checked::PageLabels;
+use self::checked::PageAdditions;
 use crate::document::{Action, Block, Chapter, Language, Problem, problem};
 use crate::judge::{Drift, stale};
 use crate::project::{self, Page, Project, inputs, provenance, records};
@@ -51,20 +51,21 @@ pub(crate) fn render_all(project: &Project, all: &[Page], is_draft: bool) -> any
         let is_at_foot = page.path == all[0].path;
         texts.notices.insert(page.path.clone(), Notice { html: notice, is_at_foot });
 
-        if !page.chapter.header.dialect.is_recorded {
-            let labels = checked.map(|record| PageLabels::of(&page.chapter, &record));
-            texts.labels.extend(labels.map(|labels| (page.path.clone(), labels)));
-            continue;
-        }
-        let record = records::read(project, &page.chapter.name)?;
-        let files = inputs::files(project, &page.chapter);
-        let (record, files) = (&record, &files);
-        let secrets = stale::secrets(&page.chapter, record, &hiding);
-        problems.extend(secrets.iter().map(|drift| report(project, drift)));
-        let stamp = stamp.as_ref();
+        let is_recorded = page.chapter.header.dialect.is_recorded;
+        let record = &records::read_for(project, &page.chapter)?;
+        let files = &inputs::files(project, &page.chapter);
+        // The stamp covers the records, but does not notice that a page has changed.
+        let stamp = stamp.as_ref().filter(|_| is_recorded || checked.is_some());
         let replayed = replayed(project, all, &page.chapter)?;
         let rules = &rules;
         let sources = chapter::Sources { record, files, rules, stamp, checked, is_draft, replayed };
+        if !is_recorded {
+            texts.additions.insert(page.path.clone(), PageAdditions::of(&page.chapter, &sources));
+            continue;
+        }
+
+        let secrets = stale::secrets(&page.chapter, record, &hiding);
+        problems.extend(secrets.iter().map(|drift| report(project, drift)));
         match chapter::page(&page.chapter, &sources) {
             Ok(text) => {
                 texts.whole.insert(page.path.clone(), with_styles(&text));
@@ -150,8 +151,8 @@ pub(crate) fn escape(text: &str) -> String {
 pub struct Texts {
     /// The text of each chapter.
     whole: BTreeMap<String, String>,
-    /// The labels of each page with marks, whose text otherwise stays.
-    labels: BTreeMap<String, PageLabels>,
+    /// What each page with marks gets. Its text otherwise stays.
+    additions: BTreeMap<String, PageAdditions>,
     notices: BTreeMap<String, Notice>,
 }
 
@@ -167,8 +168,9 @@ impl Texts {
     /// The text to build the page at `path` from. `given` is the text that mdBook has for it.
     pub fn of(&self, path: &str, given: &str) -> String {
         let path = path.trim_start_matches("./");
-        let mut text = match self.labels.get(path) {
-            Some(labels) => labels.put_into(given),
+        let mut text = match self.additions.get(path) {
+            Some(additions) if additions.has_figures => with_styles(&additions.put_into(given)),
+            Some(additions) => additions.put_into(given),
             None => self.whole.get(path).map_or(given, String::as_str).to_owned(),
         };
 

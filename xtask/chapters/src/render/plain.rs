@@ -126,9 +126,7 @@ fn form(
         }
         Action::Made { made: Made::Commands, .. } => Form::Comment(tables::table(lines, as_text)),
         Action::Made { caption, .. } => draw(lines.join("\n"), caption),
-        Action::Picture(it) => {
-            draw(styled(&picture::svg(lines, &it.caption), "picture"), &it.caption)
-        }
+        Action::Picture(it) => draw(picture_file(lines, &it.caption), &it.caption),
         Action::Topology { caption } => {
             draw(styled(&topology::svg(lines, caption), "topology"), caption)
         }
@@ -170,6 +168,11 @@ fn as_text(text: &str) -> String {
         (c == '|' || (!is_code && "<*[]\\".contains(c))).then_some('\\').into_iter().chain([c])
     };
     text.chars().flat_map(escaped).collect()
+}
+
+/// A picture of the nodes that needs no page around it.
+pub(crate) fn picture_file(lines: &[String], caption: &str) -> String {
+    styled(&picture::svg(lines, caption), "picture")
 }
 
 /// Gives a picture the styles that it would get from a page.

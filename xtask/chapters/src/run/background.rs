@@ -10,11 +10,14 @@ use super::session::{Ended, Progress, Script, Session};
 use super::survival::Background;
 use super::{HOME, Runner, in_time, locked, shells};
 use crate::document::{Block, Console, Lifetime, Match, Step};
+use crate::judge::accept::hidden;
 use crate::judge::compare::{self, essential};
 use crate::record::Seen;
 
 /// A new command without `eventually` is ready when it has been silent for this time.
 const STEADY: Duration = Duration::from_secs(2);
+/// How long `accept --hidden` listens to a command that shows no output.
+const LISTENING_TIME: Duration = Duration::from_secs(3);
 /// The terminal of a background command.
 const TERMINAL: (u16, u16) = (80, 24);
 /// The folder in a node for the script, output, PID and exit code of each command of version 1.
@@ -49,6 +52,11 @@ impl Runner<'_> {
             started.push((self.start_shell(&node, &script)?, node));
         }
         let limit = console.eventually.unwrap_or(console.timeout);
+        if hidden::is_collected(block) {
+            // A check must get the same lines well within its limit.
+            let all = self.listen(name, started, LISTENING_TIME.min(limit / 2));
+            return self.note(block, console, step, &all, seen);
+        }
         if is_new && console.eventually.is_some() {
             // It waits the whole time, which a check will not do.
             self.deadline += limit;
@@ -96,6 +104,26 @@ impl Runner<'_> {
             "the command has ended; for a command that returns, remove `bg=`"
         );
         Ok(())
+    }
+
+    /// Returns what the commands print in this time. Their lines and their ends stay in the
+    /// sessions, so that the later blocks find what they find in a check.
+    fn listen(
+        &mut self,
+        name: &str,
+        started: Vec<(Session, String)>,
+        time: Duration,
+    ) -> Vec<Ended> {
+        let until = Instant::now() + time;
+        self.deadline += time;
+        let mut all = Vec::new();
+        for (mut session, node) in started {
+            session.peek(until);
+            all.push(Ended::new(Progress::Done(0), session.lines.clone()));
+            let command = Background::new(name, &node, self.index, session, Vec::new());
+            self.left.background.push(command);
+        }
+        all
     }
 
     /// Reads lines until they are the expected ones. Returns them as they are compared.

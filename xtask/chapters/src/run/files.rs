@@ -5,6 +5,7 @@ use regex::Regex;
 
 use super::Runner;
 use crate::document::block::Saving;
+use crate::document::marks::includes;
 use crate::document::{Block, Shown, sum};
 use crate::record;
 
@@ -15,12 +16,17 @@ const NEW_TEXT: &str = "/tmp/.quorate-book-file";
 
 impl Runner<'_> {
     pub(super) fn file(&self, block: &Block, shown: &Shown) -> anyhow::Result<()> {
-        let is_inline = self.chapter.header.dialect.has_inline_files;
+        let is_inline = shown.is_inline;
         let bytes = match is_inline {
             true => block.frame.body.iter().flat_map(|line| line.bytes().chain(*b"\n")).collect(),
             false => (self.run.read)(&shown.path)
                 .map_err(|error| anyhow!("cannot read {}: {error}", shown.path))?,
         };
+        if self.chapter.header.dialect.has_marks && !is_inline && !block.hide {
+            let text = String::from_utf8_lossy(&bytes);
+            includes::check_listing(&self.chapter.source, block, shown, &text)?;
+        }
+
         let Some(to) = &shown.to else { return Ok(()) };
         let text = str::from_utf8(&bytes).ok().filter(|_| record::is_text(&bytes));
         for node in self.nodes(block) {

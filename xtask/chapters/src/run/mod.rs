@@ -182,6 +182,11 @@ pub(crate) fn resume(
             continue;
         }
         let stop = run.policy.ends_run(chapter, index, &seen);
+        if let (Action::Picture(_), [drawn]) = (&block.action, &seen.steps[..])
+            && !chapter.header.dialect.is_recorded
+        {
+            observed.pictures.insert(block.span.0, drawn.lines.clone());
+        }
         observed.seen.insert(index, seen);
         let mut later = chapter.blocks.iter().take(run.blocks.end).skip(index + 1);
         let next = later.find(|it| !it.action.is_idle()).filter(|_| !stop);

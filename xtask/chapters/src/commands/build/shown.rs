@@ -340,8 +340,7 @@ mod tests {
     #[test]
     fn part_of_a_file_is_shown_with_its_line_numbers() {
         let file = FileRecord::of("one\ntwo\nthree\nfour\n");
-        let (to, mode, owner, saving) = Default::default();
-        let shown = Shown { path: "x.yaml".into(), lines: Some((2, 3)), to, mode, owner, saving };
+        let shown = Shown { path: "x.yaml".into(), lines: Some((2, 3)), ..Shown::default() };
         let (place, text) = part(&shown, &file);
         assert_eq!((place.as_str(), text.as_str()), ("x.yaml, lines 2 to 3 of 4", "two\nthree"));
     }

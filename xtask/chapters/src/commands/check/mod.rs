@@ -132,8 +132,8 @@ impl<'a> Check<'a> {
             && outdated(project, &Trial::idle(page))?.is_empty()
         {
             note(options, &format!("chapter {}  unchanged since it last passed", chapter.name));
-            let Note { fired, daemons, circumstances, .. } = known;
-            let observed = Observed { fired, daemons, ..Observed::default() };
+            let Note { fired, daemons, pictures, circumstances, .. } = known;
+            let observed = Observed { fired, daemons, pictures, ..Observed::default() };
             let circumstances = Some(circumstances);
             return Ok(Trial { known: true, observed, circumstances, ..Trial::idle(page) });
         }
@@ -170,6 +170,7 @@ impl<'a> Check<'a> {
             inputs,
             circumstances: trial.circumstances.clone().unwrap_or_default(),
             daemons: trial.observed.daemons.clone(),
+            pictures: trial.observed.pictures.clone(),
             key: key.filter(|_| trial.warnings.is_empty()),
             fired: trial.observed.fired.clone(),
         });

@@ -6,10 +6,10 @@ use serde::Serialize;
 use super::summary::is_of;
 use crate::commands::trial::Trial;
 use crate::document::marks::comments;
-use crate::document::{self, Making};
+use crate::document::{self, Action, Chapter, Making};
 use crate::project::Project;
 use crate::record::check::{CheckRecord, CheckedBlock, Circumstances, Reached, checked_blocks};
-use crate::render::checked;
+use crate::render::{checked, plain};
 
 /// The record of one chapter or page, with the words for its readers.
 #[derive(Serialize)]
@@ -23,6 +23,16 @@ pub(super) struct PageEntry {
     nodes: Vec<String>,
     summary: String,
     blocks: Vec<BlockEntry>,
+    pictures: Vec<PictureEntry>,
+}
+
+#[derive(Serialize)]
+struct PictureEntry {
+    line: usize,
+    caption: String,
+    /// A whole image, with its styles.
+    svg: String,
+    margin: String,
 }
 
 #[derive(Serialize)]
@@ -56,6 +66,7 @@ pub(super) fn entry(project: &Project, trial: &Trial) -> Option<PageEntry> {
         circumstances: trial.circumstances.clone(),
         has_passed: trial.drifts.is_empty() && trial.lacking.is_none(),
         blocks: checked_blocks(chapter, &reached),
+        pictures: trial.observed.pictures.clone(),
     };
 
     let mut labels = checked::labels(chapter, &record);
@@ -75,6 +86,25 @@ pub(super) fn entry(project: &Project, trial: &Trial) -> Option<PageEntry> {
         nodes: chapter.header.names.clone(),
         summary: checked::summary(chapter, &record),
         blocks: record.blocks.iter().map(block_entry).collect(),
+        pictures: pictures(chapter, &record),
         circumstances: record.circumstances,
     })
+}
+
+/// The pictures that the check has drawn, without those of the pages that run before this one.
+fn pictures(chapter: &Chapter, record: &CheckRecord) -> Vec<PictureEntry> {
+    let mut entries = Vec::new();
+    for block in chapter.blocks.iter().filter(|block| block.span.0 < chapter.own_lines()) {
+        if let Action::Picture(picture) = &block.action
+            && let Some(lines) = record.pictures.get(&block.span.0)
+        {
+            entries.push(PictureEntry {
+                line: block.at.line,
+                caption: picture.caption.clone(),
+                svg: plain::picture_file(lines, &picture.caption),
+                margin: comments::margin_for(&chapter.source.lines, block.span.0),
+            });
+        }
+    }
+    entries
 }

@@ -1,7 +1,7 @@
 //! Writes down when, where and with which programs a whole book has passed.
 
 use std::fs;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use anyhow::Context as _;
 
@@ -79,12 +79,13 @@ pub(crate) fn finish(project: &Project, mut stamp: Stamp, all: &[Trial]) -> anyh
         }
         for (index, seen) in &observed.seen {
             let label = chapter.blocks[*index].label();
-            let seconds = (seen.elapsed.as_secs_f64() * 1000.0).round() / 1000.0;
-            stamp.elapsed.insert(label, seconds);
+            stamp.elapsed.insert(label, rounded(seen.elapsed));
         }
-        let seconds = (stamp.seconds(chapter) * 1000.0).round() / 1000.0;
-        if !observed.seen.is_empty() || seconds > 0.0 {
-            stamp.chapters.insert(chapter.name.clone(), seconds);
+        let took: Duration = observed.seen.values().map(|seen| seen.elapsed).sum();
+        if !observed.seen.is_empty() {
+            stamp.chapters.insert(chapter.name.clone(), rounded(took));
+        } else if let Some(seconds) = before.chapters.get(&chapter.name) {
+            stamp.chapters.insert(chapter.name.clone(), *seconds);
         }
         for block in &chapter.blocks {
             if let Action::NotRun(reason) = &block.action {
@@ -96,6 +97,11 @@ pub(crate) fn finish(project: &Project, mut stamp: Stamp, all: &[Trial]) -> anyh
     fs::create_dir_all(folder)?;
     let text = format!("{}\n", serde_json::to_string_pretty(&stamp)?);
     fs::write(folder.join(provenance::FILE), text).context("cannot write the provenance")
+}
+
+/// In seconds, with three decimals.
+fn rounded(time: Duration) -> f64 {
+    (time.as_secs_f64() * 1000.0).round() / 1000.0
 }
 
 fn now() -> String {

@@ -75,7 +75,12 @@ pub(super) fn is_of(drift: &Drift, block: &Block) -> bool {
 /// Names the chapters that have passed, but prove little.
 fn notes(all: &[Trial]) -> Vec<Problem> {
     let passed = all.iter().filter(|trial| trial.drifts.is_empty() && trial.lacking.is_none());
-    passed.flat_map(|trial| proof::notes(&trial.page.chapter, &trial.observed.daemons)).collect()
+    let mut notes = Vec::new();
+    for trial in passed {
+        notes.extend(proof::package_note(&trial.page.chapter));
+        notes.extend(proof::notes(&trial.page.chapter, &trial.observed.daemons));
+    }
+    notes
 }
 
 /// Prints the results as text or JSON. Returns whether all blocks passed. `second` lists the

@@ -117,7 +117,7 @@ pub(super) fn inherit(keys: &mut toml::Table, own: toml::Table, page: &str) {
 }
 
 /// The keys in the first comment of this program, unless it is a mark.
-fn keys_of(source: &Source) -> Result<Option<Keys>, Vec<Problem>> {
+pub(crate) fn keys_of(source: &Source) -> Result<Option<Keys>, Vec<Problem>> {
     let mut line = super::after_front_matter(&source.lines);
     while line < source.lines.len() {
         if let Some(code) = Part::fence(&source.lines, line) {

@@ -1,13 +1,13 @@
 //! Finds the steps that a site generator includes into a page. A check does not run them, so it
-//! counts them as not run.
+//! counts them as not run. Also compares a listing with the file that it claims to show.
 
 use std::sync::LazyLock;
 
 use regex::Regex;
 
-use crate::document::Source;
 use crate::document::markup::{self, Part};
 use crate::document::source::{self, Read};
+use crate::document::{Block, Shown, Source};
 
 /// Files with these endings hold steps or text. Any other one is a listing or a picture.
 const ENDINGS: [&str; 7] = ["md", "mdx", "markdown", "txt", "sh", "bash", "sql"];
@@ -65,4 +65,31 @@ pub(super) fn commands(path: &str, line: &str, read: Read<'_>) -> Vec<String> {
         at += 1;
     }
     commands
+}
+
+/// Fails unless a block of a page shows the file with this `text`, as a copy or by including it.
+pub(crate) fn check_listing(
+    source: &Source,
+    block: &Block,
+    shown: &Shown,
+    text: &str,
+) -> anyhow::Result<()> {
+    // Each generator starts its paths at another directory, so only the names can be compared.
+    let is_same_name = |path: &str| path.rsplit('/').next() == shown.path.rsplit('/').next();
+    let written = &source.lines[block.span.0..=block.span.1];
+    if written.iter().any(|line| target(line).is_some_and(is_same_name)) {
+        return Ok(());
+    }
+
+    let (first, last) = shown.lines.unwrap_or((1, usize::MAX));
+    let wanted = Vec::from_iter(text.lines().take(last).skip(first - 1).map(str::trim_end));
+    let copy = Vec::from_iter(block.frame.body.iter().map(|line| line.trim_end()));
+    let same = copy.iter().zip(&wanted).take_while(|(one, other)| one == other).count();
+    anyhow::ensure!(
+        copy == wanted,
+        "the block differs from line {} of {}; copy the file into it, or include the file",
+        first + same,
+        shown.path
+    );
+    Ok(())
 }

@@ -3,7 +3,7 @@
 mod chain;
 pub(crate) mod comments;
 pub(crate) mod editors;
-mod includes;
+pub(crate) mod includes;
 pub(crate) mod places;
 pub(crate) mod sessions;
 pub(crate) mod shared;
@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 use regex::Regex;
 
-pub(crate) use self::chain::relative;
+pub(crate) use self::chain::{keys_of, relative};
 use self::editors::{Opened, Section};
 use self::places::{Divider, Share};
 use self::steps::Prompt;
@@ -24,7 +24,7 @@ use super::block::{Client, Failure, InPage, Skipped};
 use super::databases::{self, Database};
 use super::markup::{self, Part, is_remark, margin, starts_commands};
 use super::own_programs::OwnPrograms;
-use super::source::Read;
+use super::source::{self, Read};
 use super::syntax::{Command, Login};
 use super::{
     Action, At, Block, Chapter, Dialect, Finding, Header, Language, Layout, Making, Match, Mode,
@@ -32,7 +32,7 @@ use super::{
 };
 
 /// Each mark with its words.
-pub(super) const MARKS: [(&str, &str); 8] = [
+pub(super) const MARKS: [(&str, &str); 10] = [
     (
         "run",
         "node exit eventually every timeout match stderr capture bg prompt vary user split into \
@@ -40,7 +40,9 @@ pub(super) const MARKS: [(&str, &str); 8] = [
     ),
     ("output", "match vary"),
     ("expect", "match vary"),
-    ("file", "to node mode owner append replace"),
+    ("file", "file to node mode owner append replace lines hide"),
+    ("picture", "node caption"),
+    ("provenance", ""),
     ("skip", "reason"),
     ("setup", "node exit eventually every timeout stderr capture bg user lenient http wait tty"),
     ("event", "event"),
@@ -151,7 +153,16 @@ pub(crate) fn own_text(comment: &Part) -> Option<String> {
 }
 
 pub(crate) fn is_mark(text: &str) -> bool {
-    MARKS.iter().any(|(mark, _)| text.split_whitespace().next() == Some(mark))
+    let (name, _) = name_and_words(text.trim_start());
+    MARKS.iter().any(|(mark, _)| *mark == name)
+}
+
+/// Divides the text of a mark after its name. `file=PATH` is both the name and a word.
+fn name_and_words(text: &str) -> (&str, &str) {
+    if text.starts_with("file=") {
+        return ("file", text);
+    }
+    text.split_at(text.find(char::is_whitespace).unwrap_or(text.len()))
 }
 
 pub(crate) fn after_front_matter(lines: &[String]) -> usize {
@@ -401,15 +412,19 @@ impl Page<'_> {
     /// Reads a mark. Moves `last` to the end of its block.
     fn mark(&mut self, text: &str, comment: &Part, last: &mut usize) -> Result<(), Vec<Problem>> {
         let (lines, at) = (self.lines, self.source.at(comment.span.0));
-        let (name, rest) = text.split_at(text.find(char::is_whitespace).unwrap_or(text.len()));
+        let (name, rest) = name_and_words(text);
         let Some((_, known)) = MARKS.iter().find(|(mark, _)| *mark == name) else {
             return Err(vec![Problem::unknown(at, "mark", name, &MARKS.map(|(mark, _)| mark))]);
         };
         let words = |text: &str| Words::parse(text, known, &at);
+        let first_line = rest.lines().next().unwrap_or_default();
         match name {
-            "setup" => {
-                let first = rest.lines().next().unwrap_or_default();
-                return self.run(words(first)?.with("hide", None), comment);
+            "setup" => return self.run(words(first_line)?.with("hide", None), comment),
+            "picture" | "provenance" => {
+                return self.add(words(first_line)?.with(name, None), comment, None);
+            }
+            "file" if words(rest).is_ok_and(|words| words.values.contains_key("hide")) => {
+                return self.add_project_file(words(rest)?, comment);
             }
             "expect" => {
                 let expectation =
@@ -440,6 +455,9 @@ impl Page<'_> {
         match name {
             "run" => self.run(words, &code),
             "output" => self.output(words, &code, Layout::Visible),
+            "file" if has("file") || has("lines") => {
+                self.add_project_file(words, &code.without_options())
+            }
             "file" if has("to") => self.add_file(&words, &code.without_options()),
             "file" => Err(one(&at, "`file` needs `to=/PATH`")),
             _ if has("reason") => self.add(words.with("norun", None), &code, None),
@@ -597,18 +615,27 @@ impl Page<'_> {
         self.add(words, code, Some((steps, page)))
     }
 
+    /// Adds a block with the mark `file=PATH`.
+    fn add_project_file(&mut self, mut words: Words, code: &Part) -> Result<(), Vec<Problem>> {
+        let Some(mut path) = words.take("file").filter(|path| !path.is_empty()) else {
+            return Err(one(&words.at, "`hide` and `lines` need `file=PATH`"));
+        };
+        // A path in an earlier page starts there, but is read from the page that is checked.
+        if !path.starts_with('/') {
+            path = source::beside(&relative(&self.source.at(0).file, &words.at.file), &path);
+        }
+        self.add(words.with("file", Some(&path)), code, None)
+    }
+
     /// Adds a block with the mark `file`. If it shows how an editor opens that file, only the text
     /// below that command is saved, and the other commands run.
     fn add_file(&mut self, words: &Words, code: &Part) -> Result<(), Vec<Problem>> {
-        let labelled = |words: Words, part: &Part| {
-            words.with("file", Some(&format!("at line {}", part.span.0 + 1)))
-        };
         let to = words.values.get("to").cloned().flatten().unwrap_or_default();
         let sections = editors::divide(code);
         let is_meant = |it: &Opened| it.path.rsplit('/').next() == to.rsplit('/').next();
         let Some(meant) = sections.iter().filter_map(|it| it.file.as_ref()).find(|it| is_meant(it))
         else {
-            return self.add(labelled(words.clone(), code), code, None);
+            return self.add(words.clone().with("file", None), code, None);
         };
 
         let mut only_node = words.clone();
@@ -626,7 +653,7 @@ impl Page<'_> {
                     let node = self.header.node_called(host).unwrap_or(host);
                     words.values.entry("node".to_owned()).or_insert(Some(node.clone()));
                 }
-                self.add(labelled(words, part), part, None)?;
+                self.add(words.with("file", None), part, None)?;
             } else {
                 self.run(only_node.clone(), part)?;
             }
@@ -740,9 +767,8 @@ impl Page<'_> {
     ) -> Result<(), Vec<Problem>> {
         let client = in_page.as_ref().and_then(|(_, page)| page.client.clone());
         let mut block = Reader { in_page, ..self.reader(&words, code) }.read(code.language())?;
-        // The mark counts for an edit too, but not the label of a file, which has a line number.
-        let marked = Vec::from_iter(words.values.iter().filter(|(key, _)| *key != "file"));
-        block.digest = digest(&[block.digest, format!("{marked:?} {client:?}")]);
+        // The mark counts for an edit too.
+        block.digest = digest(&[block.digest, format!("{:?} {client:?}", words.values)]);
         block.shown_at = self.code_line;
         self.blocks.push(block);
         Ok(())

@@ -1,7 +1,8 @@
 //! Records the output of a page's blocks in comments, which readers do not see.
 //!
 //! Such a comment allows any order of lines, and has `[..]` for IDs, dates, versions, sizes and
-//! durations. Blocks that wait, and the output of apt, are left out and listed.
+//! durations. Blocks that wait, and the output of apt, are left out and listed. Of a background
+//! command, the comment keeps one line, for which a check then waits.
 
 use std::sync::LazyLock;
 
@@ -23,19 +24,37 @@ const LINES_MAX: usize = 200;
 
 /// Makes a run collect the output of each block that shows none.
 pub(crate) fn collect(chapter: &mut Chapter) {
+    // The lines that a start waits for would be missing from the output of these stops.
+    let mut stops_with_output = Vec::new();
+    for console in chapter.blocks.iter().filter_map(Block::console) {
+        if let Mode::Stop { name, .. } = &console.mode
+            && console.steps.iter().any(|step| step.is_checked)
+        {
+            stops_with_output.push(name.clone());
+        }
+    }
+
     let file = chapter.source.at(0).file;
     for block in chapter.blocks.iter_mut().filter(|it| !it.hide && it.at.file == file) {
         let Action::Console(console) = &mut block.action else { continue };
         let ends_code = console.page.as_ref().is_some_and(|page| page.code_start.is_some());
-        if ends_code && console.mode == Mode::Run && console.steps.iter().all(|it| !it.is_checked) {
-            let output = console.steps.last().map(|last| last.whole_output(Layout::Hidden));
-            console.steps.extend(output);
+        if !ends_code || console.steps.iter().any(|step| step.is_checked) {
+            continue;
+        }
+        let Some(last) = console.steps.last_mut() else { continue };
+        match &console.mode {
+            Mode::Run => {
+                let output = last.whole_output(Layout::Hidden);
+                console.steps.push(output);
+            }
+            Mode::Start(name) if !stops_with_output.contains(name) => last.layout = Layout::Hidden,
+            Mode::Start(_) | Mode::Stop { .. } => {}
         }
     }
 }
 
 /// Whether [`collect`] has asked for the output of a block.
-pub(super) fn is_collected(block: &Block) -> bool {
+pub(crate) fn is_collected(block: &Block) -> bool {
     block
         .console()
         .and_then(|console| console.steps.last())
@@ -71,13 +90,20 @@ pub(super) fn edit(
         return Err("the output of apt changes with Debian's archive".to_owned());
     }
 
+    let volatile = Volatile::of(chapter, seen).for_comment();
+    if !step.is_checked && matches!(console.mode, Mode::Start(_)) {
+        let line = line_to_wait_for(console, step, [one, other], &volatile)
+            .ok_or("the command prints no line that is sure to come; test it in a later block")?;
+        let new = Expectation { words: String::new(), lines: vec![line], layout: Layout::Hidden };
+        return Ok(page.code_start.map(|start| new.after(&chapter.source, start, block.span.1)));
+    }
+
     let comment =
         page.expectation.and_then(|(first, _)| Part::comment(&chapter.source.lines, first));
     let mut new = match &comment {
         Some((comment, _)) => Expectation::read(comment)?,
         None => Expectation { words: String::new(), lines: Vec::new(), layout: Layout::Hidden },
     };
-    let volatile = Volatile::of(chapter, seen).for_comment();
     let mut how = console.how;
     if let Some(lines) = corrected(console, step, [one, other], &volatile) {
         new.lines = lines;
@@ -115,6 +141,23 @@ pub(super) fn edit(
 
 fn runs_apt(step: &Step) -> bool {
     Command::of(&step.command).runs_any(&["apt", "apt-get", "aptitude"])
+}
+
+/// The last line that a background command has printed on each node, in both runs. For a server,
+/// that is usually the one that says "ready". The rest of its log is too likely to change.
+fn line_to_wait_for(
+    console: &Console,
+    step: &Step,
+    [one, other]: [&Vec<String>; 2],
+    volatile: &Volatile<'_>,
+) -> Option<String> {
+    let outputs = [of_each_node(console, one), of_each_node(console, other)].concat();
+    let is_everywhere = |expected: &String| {
+        let step = Step { expected: vec![expected.clone()], is_checked: true, ..step.clone() };
+        let has_it = |lines: &&[String]| lines.iter().any(|it| wildcards::matches(expected, it));
+        console.compares(&step) && outputs.iter().all(has_it)
+    };
+    common(console, step, [one, other], volatile).into_iter().rfind(is_everywhere)
 }
 
 /// The lines of the comment, corrected in their order. `None` if the order need not count, or if

@@ -18,7 +18,7 @@ use crate::document::block::Role as StepRole;
 use crate::document::{
     Action, Block, Chapter, Console, Language, Making, Mode, Place, markup, source,
 };
-use crate::project::{Page, Project, as_word, git, inputs, records};
+use crate::project::{Page, Project, as_word, checked, git, inputs, records};
 use crate::render::{self};
 
 /// A larger image is left out.
@@ -56,14 +56,12 @@ struct Part {
 pub(crate) fn of(project: &Project, all: &[Page], page: &Page) -> anyhow::Result<Text> {
     let chapter = &page.chapter;
     let is_recorded = chapter.header.dialect.is_recorded;
-    let record =
-        if is_recorded { records::read(project, &chapter.name)? } else { Default::default() };
     let sources = Sources {
-        record: &record,
+        record: &records::read_for(project, chapter)?,
         files: &inputs::files(project, chapter),
         rules: &records::rules(project, Language::One)?,
         stamp: None,
-        checked: None,
+        checked: if is_recorded { None } else { checked::record(project, chapter) },
         is_draft: true,
         replayed: render::replayed(project, all, chapter)?,
     };
@@ -71,9 +69,11 @@ pub(crate) fn of(project: &Project, all: &[Page], page: &Page) -> anyhow::Result
     let mut blocks = Vec::new();
     for block in &chapter.blocks {
         let role = Role::of(chapter, block);
+        let is_only_a_mark =
+            matches!(block.action, Action::Event { .. } | Action::Picture(_) | Action::Provenance);
         let markdown = if block.hide {
             render::chapter::setup(block, chapter.header.dialect)
-        } else if is_recorded || matches!(block.action, Action::Event { .. }) {
+        } else if is_recorded || is_only_a_mark {
             render::chapter::html(chapter, block, &sources)
         } else {
             as_written(chapter, block)
@@ -109,7 +109,7 @@ pub(crate) fn of(project: &Project, all: &[Page], page: &Page) -> anyhow::Result
 
 /// The Markdown of a page.
 pub(crate) fn lines<'p>(project: &Project, page: &'p Page) -> Cow<'p, [String]> {
-    let own = &page.chapter.source.lines[..own_lines(&page.chapter)];
+    let own = &page.chapter.source.lines[..page.chapter.own_lines()];
     // A page is loaded as empty if only mdBook can resolve its includes.
     if own.iter().all(String::is_empty) {
         let text = project.read(&file_of(project, page)).unwrap_or_default();
@@ -125,7 +125,7 @@ fn file_of(project: &Project, page: &Page) -> String {
 /// The text that a block saves in a file.
 pub(crate) fn of_file(project: &Project, chapter: &Chapter, block: &Block) -> Option<String> {
     let Action::File(file) = &block.action else { return None };
-    if chapter.header.dialect.has_inline_files {
+    if file.is_inline {
         return Some(block.frame.body.join("\n") + "\n");
     }
     String::from_utf8(inputs::read(project, chapter, &file.path).ok()?).ok()
@@ -210,7 +210,7 @@ pub enum Role {
 
 impl Role {
     pub(crate) fn of(chapter: &Chapter, block: &Block) -> Role {
-        let is_hidden = block.hide || block.span.0 >= own_lines(chapter);
+        let is_hidden = block.hide || block.span.0 >= chapter.own_lines();
         match &block.action {
             Action::Console(_) | Action::Event { .. } if is_hidden => Role::HiddenCommands,
             Action::Console(_) | Action::Event { .. } => Role::Commands,
@@ -259,13 +259,4 @@ pub(crate) fn command(project: &Project, chapter: &Chapter) -> Option<String> {
         command.push_str(" --allow-net-admin");
     }
     Some(command)
-}
-
-/// How many lines of the source are the page's own. The pages that run before it follow them.
-fn own_lines(chapter: &Chapter) -> usize {
-    let origins = &chapter.source.origins;
-    if !chapter.header.dialect.has_marks {
-        return origins.len();
-    }
-    origins.partition_point(|at| at.file == origins[0].file)
 }
