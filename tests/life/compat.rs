@@ -39,6 +39,8 @@ const WITH_CLIENT: &str = "847d61e.tar.xz";
 const WITH_ARCHIVE: &str = "ea7bfaa.tar.xz";
 /// The first version with probes' verdicts, and with `once` in an archive. It has a client too.
 const WITH_PROBE: &str = "2e079b1.tar.xz";
+/// The first version that keeps a record of each service with a lock. It has a client too.
+const WITH_SERVICE: &str = "d5265ac.tar.xz";
 
 fn unpack(archive: &str) -> Site {
     let site = Site::new();
@@ -244,6 +246,26 @@ fn archive_with_once_of_released_version_keeps_its_data() {
     sample.stop();
 }
 
+/// Each restart of the service appends its release to `restarts`.
+#[test]
+#[ignore = "needs etcd, needs xz"]
+fn service_of_released_version_restarts_only_for_a_change() {
+    if !has_xz() {
+        return support::skip("some tests need xz");
+    }
+    let sample = Sample::start(WITH_SERVICE, &["empty"]);
+    let Sample { agent, site, .. } = &sample;
+    agent.until(|status| status.deploy_id() == Some(2) && status.cluster_converged == Some(true));
+    sample.is_whole();
+    sample.answers("lock-list", &["lock", "list", "--json"]);
+    let restarts = || fs::read_to_string(Path::new(FILES).join("restarts")).expect("a file");
+    assert_eq!(restarts(), "one\ntwo\n");
+
+    site.ask(&["deploy", "rollback"]).exits(0);
+    assert_eq!(restarts(), "one\ntwo\none\n");
+    sample.stop();
+}
+
 /// Checks a sample with a ledger, and deploys its site without the resources that can be undone.
 fn open_and_undo(archive: &str) -> Sample {
     let sample = Sample::start(archive, &["empty"]);
@@ -294,6 +316,7 @@ fn saved_exports_of_released_client_open_without_the_store() {
     write_list_from_saved_exports(WITH_CLIENT);
     write_list_from_saved_exports(WITH_ARCHIVE);
     write_list_from_saved_exports(WITH_PROBE);
+    write_list_from_saved_exports(WITH_SERVICE);
 }
 
 fn write_list_from_saved_exports(archive: &str) {
@@ -350,7 +373,7 @@ fn released_flags_parse_and_keep_their_meaning() {
     }
     // The newer help has other names for some flags, and a command cannot take both at once.
     check_flags(&[FIRST, WITH_DEPLOYS, WITH_SITES, WITH_LEDGER, WITH_CLIENT, WITH_ARCHIVE]);
-    check_flags(&[WITH_PROBE]);
+    check_flags(&[WITH_PROBE, WITH_SERVICE]);
 }
 
 fn check_flags(archives: &[&str]) {
