@@ -90,6 +90,10 @@ impl Engine {
         slot.refreshes.retain(|_, event| *event > ended.covered_reasons);
         void.into_iter().for_each(|from| slot.refresh(from));
         let changed = slot.counts_as_change(ended, &outcome);
+        // A run that has only checked cannot announce an earlier change, so the next one must.
+        if matches!(outcome, Outcome::WouldChange(_) | Outcome::NotYet(_)) {
+            slot.pending_change |= ended.pending_change;
+        }
         let recovered = std::mem::take(&mut slot.was_troubled);
         // If this run changed something, the watch will report that change as an event, called an
         // echo. The flag `expects_echo` exempts the next event from the rate limit. A polled

@@ -186,6 +186,21 @@ fn replaced_vertex_keeps_its_pending_refresh() {
 }
 
 #[test]
+fn change_is_announced_after_a_run_that_only_checks() {
+    let mut world = TestEngine::settled("a b a>>b");
+    world.touch("a");
+    world.graph("a=2 b a>>b");
+    world.changed("a");
+    world.would_change("a");
+    world.finish_all();
+
+    world.graph("a b a>>b");
+    world.commands();
+    world.unchanged("a");
+    assert_eq!(world.commands(), "refresh:b");
+}
+
+#[test]
 fn failed_vertex_reruns_after_a_new_predecessor() {
     let mut world = TestEngine::new();
     world.graph("file");

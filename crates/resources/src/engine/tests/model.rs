@@ -535,6 +535,9 @@ impl Model {
             Ok(Outcome::WouldChange(_) | Outcome::NotYet(_)) | Err(_) => false,
         };
         let changed = changed && !life.meta().noop;
+        if !late && matches!(result, Ok(Outcome::WouldChange(_) | Outcome::NotYet(_))) {
+            life.pending_change |= ended.pending_change;
+        }
         if late || result.is_err() {
             let why = if late { Err("no result within its time".into()) } else { result };
             life.equal_failures =
