@@ -1,6 +1,5 @@
 //! Tells the [`HostServices`] what happens on this host, and carries out their effects.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
@@ -12,12 +11,13 @@ use super::surroundings::AgentSurroundings;
 use crate::agent::desired::Run;
 use crate::agent::drain::Drain;
 use quorate_base::events::{Action, Cause, Event, Kind, journal};
-use quorate_base::ident::{HostName, ResourceId};
+use quorate_base::ident::HostName;
 use quorate_base::state_file::{self, Survives};
 use quorate_exchange::gate::backends;
 use quorate_exchange::questions::{DrainQuery, DrainState};
 use quorate_host::services::{DrainReport, HostServices, ServiceEffect, Subject};
 use quorate_resources::graph::Graph;
+use quorate_resources::kind::Refreshes;
 
 /// The records of the services. Exists only while the host has any.
 const FILE: &str = "services.json";
@@ -26,14 +26,30 @@ const REBOOT_SILENCE_LIMIT: Duration = Duration::from_secs(15);
 /// How long a drained host waits for a reboot that does not come.
 const SHUTDOWN_LIMIT: Duration = Duration::from_secs(600);
 
+/// Saves an interrupted restart in the record of its service at once, so that it outlasts another
+/// crash.
 pub(in crate::agent) fn recall_services(
     host: &HostName,
     state_dir: &Path,
-    interrupted: &BTreeSet<ResourceId>,
+    is_dry_run: bool,
 ) -> HostServices {
-    let saved = std::fs::read(state_dir.join(FILE)).unwrap_or_default();
+    let path = state_dir.join(FILE);
+    let mut saved = std::fs::read(&path).unwrap_or_default();
     let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
-    HostServices::recall(host.clone(), &saved, boot.trim(), interrupted)
+    if !is_dry_run
+        && !saved.is_empty()
+        && let Some(revised) = HostServices::note_interruptions(
+            &saved,
+            boot.trim(),
+            &Refreshes::interrupted(state_dir),
+        )
+    {
+        if let Err(error) = state_file::write_durably(&path, &revised) {
+            tracing::warn!(path = %path.display(), %error, "cannot update a state file");
+        }
+        saved = revised;
+    }
+    HostServices::recall(host.clone(), &saved, boot.trim())
 }
 
 /// Connects the drains with the collecting hosts, and with the commands that follow them.

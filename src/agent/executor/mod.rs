@@ -243,13 +243,14 @@ impl Executor {
         let converged_after = settings.converged.map(|converged| converged.after);
         let mut engine = Engine::new(Options { converged_after });
         let notes = Notes::default();
-        let mut interrupted = BTreeSet::new();
+        // This comes first, because the next step forgets the interrupted refreshes.
+        let services = recall_services(&surroundings.host, &surroundings.state_dir, settings.noop);
         if !settings.noop {
-            interrupted = pending_refreshes::inherit(&mut engine, &notes, &surroundings.state_dir);
+            pending_refreshes::inherit(&mut engine, &notes, &surroundings.state_dir);
         }
         Executor {
             engine,
-            services: recall_services(&surroundings.host, &surroundings.state_dir, &interrupted),
+            services,
             brake: Brake::default(),
             running: RunningGraph::default(),
             watches,

@@ -18,12 +18,7 @@ use quorate_resources::graph::Graph;
 use quorate_resources::kind::{GraphView, Notes, Outcome, Refreshes};
 
 /// Gives the engine the refreshes that the last agent owed, and reports those that it had begun.
-/// Returns their resources.
-pub(super) fn inherit(
-    engine: &mut Engine,
-    notes: &Notes,
-    state_dir: &Path,
-) -> BTreeSet<ResourceId> {
+pub(super) fn inherit(engine: &mut Engine, notes: &Notes, state_dir: &Path) {
     let (refreshes, interrupted) = Refreshes::read(state_dir);
     for id in &interrupted {
         let text = format!(
@@ -35,7 +30,6 @@ pub(super) fn inherit(
     }
     engine.inherit_refreshes(refreshes.pairs());
     notes.set_refreshes(Arc::new(refreshes));
-    interrupted
 }
 
 impl Executor {

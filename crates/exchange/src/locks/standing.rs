@@ -22,6 +22,10 @@ pub struct ServiceChange {
     pub neutral_digest: Option<String>,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub deploys: BTreeSet<u64>,
+    /// The highest deploy of the host's earlier changes. After a rollback, the IDs in `deploys`
+    /// would make a change look older than those that it replaces.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub follows_deploy: Option<u64>,
 }
 
 impl ServiceChange {
@@ -34,9 +38,14 @@ impl ServiceChange {
         self.has_same_definitions(other) || !self.deploys.is_disjoint(&other.deploys)
     }
 
+    /// The highest deploy that the host had seen while it wanted this change.
+    pub fn highest_deploy(&self) -> Option<u64> {
+        self.deploys.last().copied().max(self.follows_deploy)
+    }
+
     /// Whether a deploy after all those of `other` has brought or kept this change.
     pub fn is_newer_than(&self, other: &ServiceChange) -> bool {
-        self.deploys.last() > other.deploys.last()
+        self.deploys.last().copied() > other.highest_deploy()
     }
 
     pub fn add_deploy(&mut self, id: u64) {
@@ -70,6 +79,9 @@ pub struct ServiceStanding {
     /// Whether the host keeps the lock, because its last turn has failed.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub keeps_lock: bool,
+    /// Whether its last turn has failed, or its probe has failed since a change that others lack.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_suspect: bool,
     /// Whether a rule keeps the host from queueing for the lock.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_blocked: bool,

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::stops::add_failure;
 use quorate_base::ident::HostName;
 use quorate_base::store::follow::FollowEvent;
 use quorate_base::store::{Committed, Compare, LeaseId, Op, StoreError, Txn};
@@ -266,7 +267,13 @@ impl Locker {
         let turns = demand.wanted.iter().filter(|wish| wish.locks.is_subset(&running));
         for (lock, change) in turns.flat_map(|wish| &wish.changes) {
             for service in standing.iter_mut().filter(|service| service.lock == *lock) {
-                service.trying = Some(change.clone());
+                // A change that is replaced before it has passed must not go further either.
+                if let Some(earlier) = service.trying.replace(change.clone())
+                    && earlier.change.digest != change.change.digest
+                    && !service.is_healthy
+                {
+                    add_failure(&mut service.failures, earlier);
+                }
                 // Saying so now saves a write that all hosts would have to read.
                 service.is_healthy &= service.is_command;
             }

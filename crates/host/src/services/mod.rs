@@ -31,6 +31,7 @@ use std::time::Duration;
 pub use self::gate::{DrainReport, Gate, Offer, Round, Subject};
 pub use self::held_runs::{EndedRun, HeldRuns, RunFate, RunTerms};
 pub use self::locker::{Demand, LockEvent, LockRequest, LockWish, Locker};
+use self::record::SavedServices;
 use self::turns::{TurnEffect, Turns};
 use self::view::HostView;
 pub use self::view::{CheckHealth, HostSurroundings};
@@ -88,18 +89,24 @@ pub struct HostServices {
 }
 
 impl HostServices {
-    /// Goes on from the last [`ServiceEffect::Save`] of an earlier agent, which has ended during
-    /// the refreshes of `interrupted`. `boot` differs after each start of the machine.
-    pub fn recall(
-        name: HostName,
+    /// Revises the last [`ServiceEffect::Save`] of an agent that has ended during the refreshes of
+    /// `interrupted`. `None` if they concern no service.
+    pub fn note_interruptions(
         saved: &[u8],
         boot: &str,
         interrupted: &BTreeSet<ResourceId>,
-    ) -> Self {
+    ) -> Option<Vec<u8>> {
+        let mut saved = SavedServices::decode(saved);
+        saved.note_interruptions(boot, interrupted).then(|| saved.encode())
+    }
+
+    /// Goes on from the records of an earlier agent. `boot` differs after each start of the
+    /// machine.
+    pub fn recall(name: HostName, saved: &[u8], boot: &str) -> Self {
         HostServices {
             name,
             held: HeldRuns::default(),
-            turns: Turns::recall(saved, boot, interrupted),
+            turns: Turns::recall(saved, boot),
             gate: Gate::default(),
             locker: None,
             probes: RecordedProbes::new(),
@@ -119,10 +126,15 @@ impl HostServices {
     /// Finds the services of a graph that is about to run, and what must wait for their turns.
     /// `is_new_site` says that a deploy or a graph file has caused it, and no fact or export.
     pub fn declare_graph(&mut self, graph: &Graph, is_new_site: bool) {
-        if !self.held.is_ending() {
-            self.turns.declare_graph(graph, is_new_site, &self.name);
-            self.update_restrictions();
+        if self.held.is_ending() {
+            return;
         }
+        // A service that leaves in the middle of its turn must not find it open when it returns.
+        for lost in self.turns.declare_graph(graph, is_new_site, &self.name) {
+            self.held.revoke(&lost);
+            self.end_interruption(&Subject::Resource(lost));
+        }
+        self.update_restrictions();
     }
 
     /// Begins or ends an interruption of the whole host.

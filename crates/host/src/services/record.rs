@@ -103,9 +103,13 @@ pub(super) struct Turn {
     pub(super) is_forgiven: bool,
     #[serde(default)]
     pub(super) is_reload: bool,
-    /// Whether the service was healthy at some time after the turn had failed.
+    /// Whether a failing probe may be about another host: the turn has changed nothing, the service
+    /// has been healthy since its failure, or it has only failed while another host was away.
+    #[serde(default, rename = "has_recovered")]
+    pub(super) may_be_intact: bool,
+    /// Whether a pause has let an operator put other files in place.
     #[serde(default)]
-    pub(super) has_recovered: bool,
+    pub(super) was_paused: bool,
     /// How many agents have ended in the middle of its restart.
     #[serde(default)]
     pub(super) interruptions: u8,
@@ -174,9 +178,15 @@ impl Turn {
             covers_wanted: false,
             is_forgiven: false,
             is_reload: false,
-            has_recovered: false,
+            may_be_intact: false,
+            was_paused: false,
             interruptions: 0,
         }
+    }
+
+    /// Whether a failing probe shows that a change has broken this very host.
+    pub(super) fn is_broken_if_unhealthy(&self) -> bool {
+        self.was_healthy && !self.may_be_intact
     }
 }
 
@@ -214,6 +224,22 @@ impl SavedServices {
         }
         self.v = VERSION;
         serde_json::to_vec(&self).expect("all keys are text")
+    }
+
+    /// Returns whether one of these refreshes was the restart of a turn.
+    pub(super) fn note_interruptions(&mut self, boot: &str, all: &BTreeSet<ResourceId>) -> bool {
+        // After a reboot, each service has started from the files that it has.
+        if self.boot != boot {
+            return false;
+        }
+        let mut has_any = false;
+        // A unit finds out by itself that it is older than its files.
+        for id in all.iter().filter(|id| id.kind() != "svc") {
+            if let Some(record) = self.services.get_mut(&id.to_string()) {
+                has_any |= record.note_interruption();
+            }
+        }
+        has_any
     }
 
     pub(super) fn is_empty(&self) -> bool {

@@ -35,6 +35,8 @@ pub(super) enum TurnWait {
     /// This other host has taken the change, and it is not known that it works there.
     Unproven(HostName),
     UnhealthyHostFirst(HostName),
+    /// The probes of this host fail, and a change may have broken that other one.
+    BrokenHostFirst(HostName),
 }
 
 impl TurnWait {
@@ -42,7 +44,10 @@ impl TurnWait {
     pub(super) fn can_be_overridden(&self) -> bool {
         matches!(
             self,
-            TurnWait::LastBackend { .. } | TurnWait::Stopped { .. } | TurnWait::Unproven(_)
+            TurnWait::LastBackend { .. }
+                | TurnWait::Stopped { .. }
+                | TurnWait::Unproven(_)
+                | TurnWait::BrokenHostFirst(_)
         )
     }
 
@@ -61,6 +66,7 @@ impl TurnWait {
             }
             TurnWait::Stopped { .. } => "it passes somewhere, or you deploy a fix".to_owned(),
             TurnWait::UnhealthyHostFirst(host) => format!("{host} has had its turn"),
+            TurnWait::BrokenHostFirst(host) => format!("{host} is healthy again"),
         }
     }
 
@@ -85,6 +91,10 @@ impl TurnWait {
             TurnWait::Stopped { .. } => {
                 format!("`quorate lock release {me}` lets it try the change anyway")
             }
+            TurnWait::BrokenHostFirst(host) => format!(
+                "`quorate lock release {me}` lets it restart anyway, even if the service then \
+                 lacks both {me} and {host}"
+            ),
             _ => return None,
         })
     }
@@ -113,6 +123,9 @@ impl fmt::Display for TurnWait {
             }
             TurnWait::UnhealthyHostFirst(host) => {
                 write!(f, "waiting for {host}, which is unhealthy and goes first")
+            }
+            TurnWait::BrokenHostFirst(host) => {
+                write!(f, "waiting for {host}, which a change may have broken")
             }
         }
     }
@@ -163,6 +176,8 @@ impl<'a> TurnRules<'a> {
             members = vec![tracked];
             obstacle = self.last_backend(tracked);
         }
+
+        obstacle = obstacle.or_else(|| members.iter().find_map(|own| self.broken_host_first(own)));
 
         let is_unchecked = |own: &&TrackedService| {
             own.service.lock.is_some()
@@ -219,6 +234,16 @@ impl<'a> TurnRules<'a> {
         self.peers(tracked).filter(|_| is_listed)?.last_backend(&exports)
     }
 
+    /// A restart of a bystander could cost the quorum while another member is down.
+    fn broken_host_first(&self, tracked: &'a TrackedService) -> Option<TurnWait> {
+        let peers = self.peers(tracked)?;
+        let has_turn = tracked.is_in_turn() && self.host.locker?.holds(peers.lock);
+        if has_turn || !tracked.is_bystander(self.host) {
+            return None;
+        }
+        peers.suspect().cloned().map(TurnWait::BrokenHostFirst)
+    }
+
     fn unhealthy_host_first(&self, tracked: &'a TrackedService) -> Option<TurnWait> {
         let peers = self.peers(tracked)?;
         if self.host.locker?.stored().is_some_and(|claim| claim.locks.contains(peers.lock)) {
@@ -263,6 +288,12 @@ impl<'a> LockPeers<'a> {
         self.services().filter(|(_, service)| !service.is_healthy).map(|(name, _)| name).collect()
     }
 
+    /// An unhealthy host that a turn may have broken.
+    fn suspect(&self) -> Option<&'a HostName> {
+        let suspects = self.services().filter(|(_, own)| own.is_suspect && !own.is_healthy);
+        suspects.map(|(name, _)| name).find(|name| !self.table.is_forgiven(name))
+    }
+
     /// The change with which each host has last worked.
     pub(super) fn passed(&self) -> impl Iterator<Item = &'a ServiceChange> {
         self.current().filter_map(|(_, service)| service.passed.as_ref())
@@ -271,6 +302,11 @@ impl<'a> LockPeers<'a> {
     /// Whether none of them wants a change any more, because a later deploy has replaced it.
     pub(super) fn have_left_behind(&self, change: &ServiceChange) -> bool {
         self.passed().all(|passed| passed.is_newer_than(change))
+    }
+
+    /// Whether a rule keeps one of them from its turn.
+    pub(super) fn is_any_blocked(&self) -> bool {
+        self.current().any(|(_, service)| service.is_blocked)
     }
 
     /// Whether another host takes its turn, or is out.
@@ -336,12 +372,13 @@ impl<'a> LockPeers<'a> {
             // The hosts behind a running turn stay in the queue.
             let is_running = || self.host.runs_turn(name, self.lock);
             // A host that is unhealthy after its turn waits for this one to return, and says more
-            // only then.
+            // only then. While a third host is healthy, no probe fails for the whole cluster.
             let awaits_this_host = || {
                 let own = self.table.held.get(self.host.name);
                 own.is_some_and(|own| own.locks.contains(self.lock))
                     && is_corrected
                     && tracked.needs_fix(self.host)
+                    && self.services().all(|(_, other)| !other.is_healthy)
             };
             if let Some(trial) = &service.trying
                 && trial.change.is_same(change)

@@ -38,6 +38,13 @@ impl ServiceRecord {
         self.turn_trial().filter(|trial| !self.failures.contains(trial))
     }
 
+    /// Whether a turn may have broken the service.
+    pub(super) fn is_suspect(&self) -> bool {
+        let has_failed = |turn: &Turn| turn.stage == TurnStage::Failed && !turn.is_forgiven;
+        self.turn.as_ref().is_some_and(has_failed)
+            || self.probation.as_ref().is_some_and(|own| own.suspicion.is_some())
+    }
+
     /// Stops the change of the present turn.
     pub(super) fn note_failure(&mut self) {
         if let Some(failure) = self.turn_trial() {
@@ -51,13 +58,15 @@ impl ServiceRecord {
     }
 
     /// The last agent has ended in the middle of the restart, so the old process may still answer.
-    pub(super) fn note_interruption(&mut self) {
+    /// Returns whether a turn was that far.
+    pub(super) fn note_interruption(&mut self) -> bool {
         let Some(turn) = self.turn.as_mut().filter(|turn| turn.stage == TurnStage::Changing) else {
-            return;
+            return false;
         };
         turn.interruptions = turn.interruptions.saturating_add(1);
         self.owes_restart = true;
         self.note_failure();
+        true
     }
 
     /// An operator has released the host, so its failures hold nobody back any more.
@@ -73,10 +82,11 @@ impl ServiceRecord {
 
     /// What the record alone says about a service.
     pub(super) fn standing(&self) -> Option<ServiceStanding> {
+        // Every host reads this after each turn, so it lacks what only a failure needs.
+        let short = |own| ServiceChange { neutral_digest: None, follows_deploy: None, ..own };
         Some(ServiceStanding {
             lock: self.lock.clone()?,
-            // Every host reads this after each turn, and needs no second digest for it.
-            passed: self.passed.clone().map(|own| ServiceChange { neutral_digest: None, ..own }),
+            passed: self.passed.clone().map(short),
             failures: self.failures.clone(),
             trying: self.trying(),
             ..ServiceStanding::default()
@@ -118,13 +128,18 @@ impl TrackedService {
             && parts.all(|part| host.run_state(part) == RunState::Done)
     }
 
+    /// Whether the checks of the present turn may show an operator's repair, and not its change.
+    pub(super) fn was_paused(&self) -> bool {
+        self.record.turn.as_ref().is_some_and(|turn| turn.was_paused)
+    }
+
     /// Ends a turn whose checks have passed. That alone does not prove its change.
     pub(super) fn end_turn(&mut self, host: HostView<'_>) {
         if let Some(trial) = self.record.turn_trial() {
             let is_loaded = if trial.change.digest == self.record.wanted.digest {
                 self.runs_wanted_change(host)
             } else {
-                !self.has_unloaded_parts() && !self.record.owes_restart
+                !self.has_unloaded_parts() && !self.record.owes_restart && !self.was_paused()
             };
             let record = &mut self.record;
             if !is_loaded {
@@ -199,11 +214,12 @@ impl TrackedService {
     pub(super) fn fail_late(&mut self) -> TurnEffect {
         let is_outdated = self.is_outdated();
         let record = &mut self.record;
-        if let Some(Probation { change, passed_before, .. }) = record.probation.take() {
+        if let Some(Probation { change, passed_before, suspicion }) = record.probation.take() {
             record.passed = passed_before;
             record.turn = Some(Turn {
                 change: Some(change),
                 covers_wanted: !is_outdated,
+                may_be_intact: suspicion == Some(Suspicion::AwaitsOtherHost),
                 ..Turn::new(TurnStage::Failed, true)
             });
             record.must_stay_healthy = true;
@@ -221,6 +237,10 @@ impl TrackedService {
             return;
         };
         let Some(peers) = LockPeers::of(lock, host) else { return };
+        // After a rollback, a host that waits may want an old change again.
+        if failures.is_empty() || peers.is_any_blocked() {
+            return;
+        }
         let is_over = |failure: &mut FailedChange| {
             passed.is_newer_than(&failure.change) && peers.have_left_behind(&failure.change)
         };

@@ -157,6 +157,7 @@ impl TrackedService {
             None => ServiceChange { digest: digest.clone(), ..ServiceChange::default() },
         };
         wanted.neutral_digest.clone_from(&service.neutral_digest);
+        wanted.follows_deploy = record.wanted.highest_deploy();
         let replaced = std::mem::replace(&mut record.wanted, wanted);
         if !replaced.deploys.is_empty() && replaced.digest != *digest {
             earlier.push(replaced);
@@ -311,9 +312,10 @@ impl TrackedService {
     pub(super) fn brings_along(&self, other: &TrackedService, host: HostView<'_>) -> bool {
         let notifiers = &other.service.notifiers;
         let is_triggered = |part: &ResourceId| *part == other.id || notifiers.contains(part);
-        if other.service.is_command
-            && (notifiers.contains(&self.id) || self.waiting_parts(host).any(is_triggered))
-        {
+        // The turn may open before every changed part has been checked.
+        let changed = self.changed.iter().filter(|part| self.needs_turn_for(part));
+        let mut parts = self.waiting_parts(host).chain(changed);
+        if other.service.is_command && (notifiers.contains(&self.id) || parts.any(is_triggered)) {
             return true;
         }
         let is_held = other.service.is_command && host.held.changes().contains(&other.id);
@@ -327,7 +329,7 @@ impl TrackedService {
     }
 
     /// Whether the service can be restarted for a repair or a collected value, while its change
-    /// goes on waiting.
+    /// goes on waiting. One that still works must not load what a failed turn has left behind.
     pub(super) fn can_restart_without_change(&self, host: HostView<'_>) -> bool {
         let name = self.id.to_string();
         let own = self.service.definitions.parts.get(&name);
@@ -335,14 +337,14 @@ impl TrackedService {
             && host.held.asks_to_interrupt(&self.id)
             && self.in_effect().parts.get(&name) == own
             && (!self.is_outdated || self.waiting_parts(host).next().is_some())
+            && !(self.has_unloaded_parts() && self.may_be_healthy(host))
     }
 
     /// Rule 6: whether the service is down anyway, so that its turn can take nothing away. A probe
     /// alone does not show that, because it may test a cluster that needs this member.
     pub(super) fn needs_fix(&self, host: HostView<'_>) -> bool {
-        let is_broken = |turn: &Turn| turn.was_healthy && !turn.has_recovered;
-        self.condition(host) == Condition::Unhealthy
-            && (!self.exports.is_empty() || self.record.turn.as_ref().is_some_and(is_broken))
+        let is_broken = self.record.turn.as_ref().is_some_and(Turn::is_broken_if_unhealthy);
+        self.condition(host) == Condition::Unhealthy && (is_broken || !self.exports.is_empty())
     }
 
     /// When something may change without an event.
@@ -429,6 +431,22 @@ impl TrackedService {
         self.record.turn.as_ref().map(|turn| turn.stage)
     }
 
+    /// Whether the service takes a turn that ends by itself.
+    pub(super) fn is_in_turn(&self) -> bool {
+        matches!(self.stage(), Some(TurnStage::Changing | TurnStage::Checking))
+    }
+
+    /// Whether the service only fails a probe that may test its whole cluster. It may then be one
+    /// of the members that keep the quorum.
+    pub(super) fn is_bystander(&self, host: HostView<'_>) -> bool {
+        let has_failed = |turn: &Turn| turn.stage == TurnStage::Failed && !turn.may_be_intact;
+        !self.service.is_command
+            && self.exports.is_empty()
+            && self.condition(host) != Condition::Healthy
+            && !self.needs_fix(host)
+            && !self.record.turn.as_ref().is_some_and(has_failed)
+    }
+
     /// Whether a failed turn holds the other hosts back.
     pub(super) fn has_failed_turn(&self) -> bool {
         let turn = self.record.turn.as_ref();
@@ -460,7 +478,8 @@ impl TrackedService {
         }
         let tried = self.record.turn.as_ref().and_then(|turn| turn.change.as_ref());
         let is_replaced = tried.is_some_and(|tried| tried.digest != self.record.wanted.digest);
-        if has_change && is_replaced && self.condition(host) != Condition::Healthy {
+        let has_passed = self.condition(host) == Condition::Healthy && !self.was_paused();
+        if has_change && is_replaced && !has_passed {
             self.record.note_failure();
         }
         if has_change && self.record.probation.is_some() && self.is_outdated {
@@ -478,11 +497,17 @@ impl TrackedService {
             }
         }
 
-        let mut turn = Turn { excused, ..Turn::new(stage, is_healthy) };
+        // Maintenance may begin without the lock, and changes nothing that could break the service.
+        let may_be_intact = stage == TurnStage::Away;
+        let mut turn = Turn { excused, may_be_intact, ..Turn::new(stage, is_healthy) };
+        // A probe of the whole cluster may only have failed for the host that was away before.
+        turn.was_healthy |= may_be_intact && self.record.has_worked && self.exports.is_empty();
         if let Some(earlier) = earlier {
+            turn.may_be_intact &= !earlier.is_broken_if_unhealthy();
             turn.was_healthy |= earlier.was_healthy;
             turn.change = earlier.change;
             turn.interruptions = earlier.interruptions;
+            turn.was_paused = earlier.was_paused && !has_change;
             turn.covers_wanted = earlier.covers_wanted;
             // A check that the earlier turn has broken is no old failure.
             if earlier.was_healthy {
@@ -632,6 +657,11 @@ impl TrackedService {
             self.is_revised = true;
         }
 
+        if let Some(turn) = self.record.turn.as_mut().filter(|_| host.held.is_paused()) {
+            self.is_revised |= !turn.was_paused;
+            turn.was_paused = true;
+        }
+
         let count = host.held.refresh_count(&self.id);
         if std::mem::replace(&mut self.refresh_count, count) >= count {
             return;
@@ -679,8 +709,8 @@ impl TrackedService {
         let is_healthy = self.condition(host) == Condition::Healthy;
         if let Some(turn) = self.record.turn.as_mut().filter(|turn| turn.stage == TurnStage::Failed)
         {
-            self.is_revised |= is_healthy && !turn.has_recovered;
-            turn.has_recovered |= is_healthy;
+            self.is_revised |= is_healthy && !turn.may_be_intact;
+            turn.may_be_intact |= is_healthy;
         }
 
         if self.verdict(progress, gate, host)? {
@@ -784,6 +814,7 @@ impl TrackedService {
         Some(ServiceStanding {
             is_healthy: self.service.is_command || self.is_healthy(host),
             keeps_lock: self.has_failed_turn(),
+            is_suspect: self.record.is_suspect(),
             is_command: self.service.is_command,
             is_lost: self.service.stays_stopped,
             ..self.record.standing()?
@@ -807,8 +838,7 @@ impl TrackedService {
         }
 
         // A host that tries a stopped change again may still end the stop.
-        let is_trying = self.wants_since.is_some()
-            || matches!(self.stage(), Some(TurnStage::Changing | TurnStage::Checking));
+        let is_trying = self.wants_since.is_some() || self.is_in_turn();
         if let Some(failure) =
             self.record.wanted_failure().filter(|own| own.was_healthy && !is_trying)
         {

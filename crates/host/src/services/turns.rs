@@ -115,17 +115,9 @@ pub(super) struct Turns {
 }
 
 impl Turns {
-    pub(super) fn recall(saved: &[u8], boot: &str, interrupted: &BTreeSet<ResourceId>) -> Self {
+    pub(super) fn recall(saved: &[u8], boot: &str) -> Self {
         let mut rest = SavedServices::decode(saved);
-        // After a reboot, each service has started from the files that it has.
-        if std::mem::replace(&mut rest.boot, boot.to_owned()) == boot {
-            // A unit finds out by itself that it is older than its files.
-            for id in interrupted.iter().filter(|id| id.kind() != "svc") {
-                if let Some(record) = rest.services.get_mut(&id.to_string()) {
-                    record.note_interruption();
-                }
-            }
-        }
+        boot.clone_into(&mut rest.boot);
         Turns { rest, saved: (!saved.is_empty()).then(|| saved.to_vec()), ..Turns::default() }
     }
 
@@ -152,12 +144,19 @@ impl Turns {
         self.is_revised = true;
     }
 
-    /// Takes the services of a graph that is about to run.
-    pub(super) fn declare_graph(&mut self, graph: &Graph, is_new_site: bool, me: &HostName) {
+    /// Takes the services of a graph that is about to run. Returns those that it no longer has.
+    pub(super) fn declare_graph(
+        &mut self,
+        graph: &Graph,
+        is_new_site: bool,
+        me: &HostName,
+    ) -> Vec<ResourceId> {
         let services = declared::services(graph, &self.declared, me);
         self.has_graph = true;
+        let mut lost = Vec::new();
         for (id, gone) in self.services.extract_if(.., |id, _| !services.contains_key(id)) {
             self.rest.services.insert(id.to_string(), gone.record);
+            lost.push(id);
             self.is_revised = true;
         }
         let names: BTreeSet<String> = services.keys().map(ToString::to_string).collect();
@@ -168,6 +167,7 @@ impl Turns {
             });
             tracked.declare(service, is_new_site, me);
         }
+        lost
     }
 
     /// Whether neither [`Turns::settle`] nor [`Turns::step`] has anything to decide.
@@ -469,9 +469,7 @@ impl Turns {
                 continue;
             }
 
-            let is_running =
-                matches!(tracked.stage(), Some(TurnStage::Changing | TurnStage::Checking));
-            if is_running && wait.is_none() {
+            if tracked.is_in_turn() && wait.is_none() {
                 demand.keeps.insert(lock);
                 continue;
             }
@@ -572,6 +570,7 @@ impl Turns {
                     report.stopped_by = Some(host.to_string());
                     std::slice::from_ref(host)
                 }
+                TurnWait::BrokenHostFirst(host) => std::slice::from_ref(host),
                 TurnWait::Lock(Wait::Held { holder, .. }) if locker.has_failed(holder) => {
                     std::slice::from_ref(holder)
                 }

@@ -166,16 +166,15 @@ impl Agent {
         let state = &mut machine.state;
         let interrupted = std::mem::take(&mut state.begun_refreshes);
         let boot = machine.boots.to_string();
+        if let Some(saved) = HostServices::note_interruptions(&state.services, &boot, &interrupted)
+        {
+            state.services = saved;
+        }
         let mut engine = Engine::new(Options::default());
         engine.inherit_refreshes(state.owed_refreshes.iter().cloned().collect());
         Agent {
             engine,
-            services: HostServices::recall(
-                machine.name.clone(),
-                &state.services,
-                &boot,
-                &interrupted,
-            ),
+            services: HostServices::recall(machine.name.clone(), &state.services, &boot),
             known: Knowledge::default(),
             runs: Vec::new(),
             loaded: None,
@@ -587,6 +586,12 @@ impl Agent {
         self.known.health(&probe) == CheckHealth::Confirmed && !self.has_failed_run
     }
 
+    /// Whether the probe of `app` asks another port than that of its process.
+    pub(super) fn probes_wrong_port(&self, machine: &Machine) -> bool {
+        let monitor = self.known.monitors.get(&ResourceId::new("probe", "app"));
+        monitor.is_some_and(|own| machine.port() != Some(own.port as usize))
+    }
+
     /// Whether a failure keeps a service from running at all.
     pub(super) fn is_blocked(&self) -> bool {
         let mut blocked = self.engine.in_state(State::Blocked);
@@ -677,6 +682,7 @@ fn refresh_service(
         if machine.has(Quality::Unmigratable) {
             return Some(Err("the migration fails".to_owned()));
         }
+        machine.migrated.extend(machine.files.get("unit"));
     } else if id.name() == "app" && machine.has(Quality::Refused) {
         return Some(Err("the restart refuses the files".to_owned()));
     } else {

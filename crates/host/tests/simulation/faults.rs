@@ -42,8 +42,6 @@ impl Shop {
         let file = ["unit", "unit", "conf", "env"][self.dice.index(4)];
         let qualities = [Good, Good, Good, Slow, Bad, Bad, Late, Rejected, Refused, Unmigratable];
         let quality = match qualities[self.dice.index(qualities.len())] {
-            // A probe of the whole cluster cannot tell which member a release has broken.
-            Bad | Late | Refused | Unmigratable if self.cluster.shape.is_clustered => Good,
             Refused | Unmigratable if file != "unit" => Bad,
             Unmigratable if !self.cluster.shape.has_migration => Good,
             quality => quality,
@@ -115,6 +113,9 @@ impl Shop {
 
     fn operate(&mut self, at: usize, name: &HostName) -> Option<&'static str> {
         let is_spare = self.hosts.len() - self.cluster.removed.len() > 2;
+        // A careful operator restarts no working member of a service that needs a quorum.
+        let may_repair =
+            !self.cluster.shape.is_clustered || !self.hosts[at].machine.works("app", &self.cluster);
         let Shop { dice, cluster, hosts, .. } = self;
         let Host { machine, agent } = &mut hosts[at];
         Some(match dice.below(14) {
@@ -122,10 +123,7 @@ impl Shop {
                 machine.pause = Some(true);
                 "maintenance begins"
             }
-            3..5 if !cluster.shape.is_clustered
-                && machine.is_powered
-                && !machine.files.is_empty() =>
-            {
+            3..5 if machine.is_powered && !machine.files.is_empty() && may_repair => {
                 machine.pause.get_or_insert(false);
                 agent.iter_mut().for_each(|agent| agent.follow_pause(machine.pause));
                 machine.files = Release::first().files;
@@ -251,7 +249,11 @@ impl Shop {
 
         // A careful operator stops a member for its maintenance only once the host has the lock.
         for Host { machine, .. } in self.hosts.iter_mut().filter(|_| cluster.shape.is_clustered) {
-            if machine.pause == Some(true) && cluster.table().held.keys().eq([&machine.name]) {
+            if machine.pause != Some(true) {
+                continue;
+            }
+            let held = cluster.table().held;
+            if held.keys().eq([&machine.name]) && held[&machine.name].running().is_empty() {
                 machine.processes.clear();
             }
         }

@@ -14,6 +14,8 @@ use super::{Cluster, Host};
 
 /// No host can know of another's failure sooner than this, in seconds in which the store answers.
 const NEWS_DELAY: u64 = CLAIM_LEASE + 3;
+/// How many seconds a probe needs to fail, and its agent to say so.
+const DETECTION_DELAY: u64 = 4;
 /// Enough seconds for the turns of all other hosts.
 const CURE_LIMIT: u64 = 100;
 
@@ -57,6 +59,8 @@ impl Durations {
 pub(super) struct Judge {
     absent: Durations,
     working: Durations,
+    down: Durations,
+    holding: Durations,
     uncured: Durations,
     in_circle: Durations,
     holding_and_waiting: Durations,
@@ -69,6 +73,12 @@ pub(super) struct Judge {
     written: BTreeSet<(HostName, Version)>,
     /// The hosts that have restarted `app` since they took its lock.
     restarted: BTreeSet<HostName>,
+    /// The hosts that have restarted `app` since all of them last worked with the same files.
+    suspects: BTreeSet<HostName>,
+    /// Whether a member has failed late in that time.
+    has_late_failure: bool,
+    /// The versions with which each host has passed.
+    passed: BTreeSet<(HostName, Version)>,
     pub(super) restarts: u64,
     pub(super) bad_writes: u64,
 }
@@ -107,7 +117,13 @@ impl Judge {
             let works = machine.works("app", cluster);
             let is_offered = balancer.reaches(machine) || cluster.exports.contains_key(name);
             self.absent.count(name, !works || !is_offered, cluster);
-            self.working.count(name, works, cluster);
+            let is_missed = agent.as_ref().is_some_and(|agent| agent.probes_wrong_port(machine));
+            self.working.count(name, works && !is_missed, cluster);
+            self.down.count(name, !works, cluster);
+            self.has_late_failure |= machine.has_failed_late(cluster);
+            if cluster.shape.is_clustered {
+                self.holding.count(name, cluster.locks_of(name).contains("app"), cluster);
+            }
             let is_active = agent.is_some() && machine.pause.is_none();
 
             if let Some(deploy) = agent.as_ref().and_then(|agent| agent.passed_deploy())
@@ -119,6 +135,7 @@ impl Judge {
                         deploy.id
                     ));
                 }
+                self.passed.extend(deploy.release.files.values().map(|own| (name.clone(), *own)));
                 machine.is_new &= !machine.runs(&deploy.release, cluster);
                 machine.is_released &= !cluster.locks_of(name).is_empty()
                     || cluster.store.has_key_ending("/lock-pass");
@@ -141,9 +158,13 @@ impl Judge {
             // The others must stop once this host has seen its release fail.
             let late = app.into_iter().flat_map(|app| app.files.values());
             let late = late.filter(|own| own.quality == Quality::Late && !works).min();
-            let was_healthy =
-                |version| self.reached.get(version).is_some_and(|all| all.get(name) == Some(&true));
-            let is_failing = is_active && !machine.is_new && late.is_some_and(was_healthy);
+            let was_healthy = |version: &Version| {
+                self.reached.get(version).is_some_and(|all| all.get(name) == Some(&true))
+                    && self.passed.contains(&(name.clone(), *version))
+            };
+            let is_in_turn = agent.iter().any(|own| own.services.checking_service().is_some());
+            let is_failing =
+                is_active && !is_in_turn && !machine.is_new && late.is_some_and(was_healthy);
             if self.failing.count(name, is_failing, cluster) > NEWS_DELAY {
                 self.seen_to_fail.extend(late);
             }
@@ -157,6 +178,16 @@ impl Judge {
                 let text = format!("{name} waits in a circle");
                 return Err(format!("{text}: {}", waits(hosts)));
             }
+        }
+
+        let files_of = |host: &Host| host.machine.processes.get("app").map(|app| app.files.clone());
+        let is_settled = |host: &Host| {
+            self.working.of(&host.machine.name) > NEWS_DELAY
+                && files_of(host) == files_of(&hosts[0])
+        };
+        if cluster.shape.is_clustered && hosts.iter().all(is_settled) {
+            self.suspects.clear();
+            self.has_late_failure = false;
         }
 
         // A stop ends when no host wants its change any more.
@@ -209,24 +240,41 @@ impl Judge {
                 "begins a turn without the lock of its migration"
             }
             Deed::Writes { version, .. } if version.quality > Quality::Slow && !is_excused => {
-                return self.review_bad_write(name, version, is_healthy);
+                // While no probe passes, the failure of a late version may be that of this host.
+                let is_any_healthy = !cluster.shape.is_clustered
+                    && all.iter().any(|host| self.absent.of(&host.machine.name) == 0);
+                let is_unclear = version.quality == Quality::Late
+                    && !is_any_healthy
+                    && self.suspects.contains(name);
+                return self.review_bad_write(name, version, is_healthy, is_unclear);
             }
             Deed::Migrates if !has_lock("migrate") => "migrates outside its turn",
             Deed::Restarts { service, .. } if !has_lock(service) => "restarts outside its turn",
             Deed::Restarts { service: "app", has_worked } => {
                 self.restarts += 1;
                 self.restarted.insert(name.clone());
+                let is_suspect = !self.suspects.insert(name.clone());
                 let was_healthy = has_worked && self.working.of(name) > 3 && !is_excused;
                 let gate = agent.as_ref().map(|agent| agent.services.gate());
                 let mut owed = machine.state.owed_refreshes.iter();
-                if owed.any(|(_, to)| to.name() == "migrate") {
-                    "restarts before its migration"
-                } else if !was_healthy {
+                let is_migrated = machine.migrated.contains(&machine.files["unit"]);
+                // A service that is down anyway may restart with the files that it has.
+                if !was_healthy {
                     return Ok(());
+                } else if owed.any(|(_, to)| to.name() == "migrate") && !is_migrated {
+                    "restarts before its migration"
                 } else if cluster.shape.is_clustered {
+                    // A probe of the whole cluster cannot tell which of the changed members has
+                    // failed late, so each of them gets its fix. No probe notices that at once.
+                    let is_hidden = |other: &Machine| {
+                        (is_suspect && self.has_late_failure)
+                            || (other.has_failed_late(cluster)
+                                && self.is_recent_failure(&other.name, name))
+                    };
                     let is_down =
-                        |other: &Machine| !other.works("app", cluster) && !other.is_released;
-                    if !others().any(is_down) {
+                        |other: &&Machine| !other.works("app", cluster) && !other.is_released;
+                    let down = Vec::from_iter(others().filter(is_down));
+                    if down.len() != 1 || is_hidden(down[0]) {
                         return Ok(());
                     }
                     "takes the quorum from its service"
@@ -254,18 +302,24 @@ impl Judge {
         Err(format!("{name} {violation}"))
     }
 
+    /// Whether a member was still working just before `observer` took its lock.
+    fn is_recent_failure(&self, member: &HostName, observer: &HostName) -> bool {
+        self.down.of(member) <= self.holding.of(observer) + DETECTION_DELAY
+    }
+
     fn review_bad_write(
         &mut self,
         name: &HostName,
         version: Version,
         is_healthy: bool,
+        is_unclear: bool,
     ) -> Result<(), String> {
         self.bad_writes += 1;
         let hosts = self.reached.entry(version).or_default();
         let has_broken_one = hosts.values().any(|was_healthy| *was_healthy);
         hosts.insert(name.clone(), is_healthy);
         let is_stopped = match version.quality {
-            Quality::Late => self.seen_to_fail.contains(&version),
+            Quality::Late => self.seen_to_fail.contains(&version) && !is_unclear,
             _ => has_broken_one || hosts.len() > 2,
         };
         if is_stopped {

@@ -8,7 +8,7 @@ use quorate_exchange::locks::Names;
 
 use super::Cluster;
 use super::deploys::HostDeploy;
-use super::site::{Files, Quality, Release};
+use super::site::{Files, Quality, Release, Version};
 
 /// How many seconds a release with [`Quality::Late`] works.
 const LATE_FAILURE: u64 = 7;
@@ -23,12 +23,21 @@ pub(super) struct Process {
     pub(super) is_hung: bool,
 }
 
+impl Process {
+    fn has_failed_late(&self, cluster: &Cluster) -> bool {
+        cluster.now >= self.loaded_at + LATE_FAILURE
+            && self.files.values().any(|version| version.quality == Quality::Late)
+    }
+}
+
 pub(super) struct Machine {
     pub(super) name: HostName,
     pub(super) files: Files,
     /// The address in the collected file.
     pub(super) database: usize,
     pub(super) processes: BTreeMap<&'static str, Process>,
+    /// The versions of `unit` whose migration has run here.
+    pub(super) migrated: BTreeSet<Version>,
     /// The locks that the store had for the host at the beginning of its round.
     pub(super) locks: Names,
     pub(super) boots: u32,
@@ -61,6 +70,7 @@ impl Machine {
             files: Release::first().files,
             database: cluster.database,
             processes: BTreeMap::new(),
+            migrated: BTreeSet::from([Version::FIRST]),
             locks: Names::new(),
             boots: 0,
             is_powered: false,
@@ -119,13 +129,14 @@ impl Machine {
         Some(self.processes.get("app")?.files.get("unit")?.number)
     }
 
+    pub(super) fn has_failed_late(&self, cluster: &Cluster) -> bool {
+        self.processes.get("app").is_some_and(|app| app.has_failed_late(cluster))
+    }
+
     pub(super) fn works(&self, service: &str, cluster: &Cluster) -> bool {
         let Some(process) = self.processes.get(service) else { return false };
-        let is_fine = process.files.values().all(|version| match version.quality {
-            Quality::Bad | Quality::Refused => false,
-            Quality::Late => cluster.now < process.loaded_at + LATE_FAILURE,
-            _ => true,
-        });
+        let is_bad = |own: &Version| matches!(own.quality, Quality::Bad | Quality::Refused);
+        let is_fine = !process.files.values().any(is_bad) && !process.has_failed_late(cluster);
         let has_database = service == "side"
             || (!cluster.is_database_down && process.database == cluster.database);
         is_fine

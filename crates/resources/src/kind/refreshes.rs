@@ -83,6 +83,19 @@ struct State {
 }
 
 impl State {
+    /// A damaged line is skipped.
+    fn read(path: &Path) -> State {
+        let mut state = State::default();
+        for line in fs::read(path).unwrap_or_default().split_inclusive(|byte| *byte == b'\n') {
+            if let (false, Ok(Line { v: VERSION, record })) =
+                (is_torn(line), serde_json::from_slice(line))
+            {
+                state.apply(&record);
+            }
+        }
+        state
+    }
+
     /// Returns whether the record changes anything.
     fn apply(&mut self, record: &Record) -> bool {
         match record {
@@ -152,18 +165,15 @@ struct Book {
 }
 
 impl Refreshes {
-    /// Reads the file, and also returns the resources whose refresh was interrupted. A damaged line
-    /// is skipped.
+    /// The resources whose refresh was interrupted. This leaves the file as it is.
+    pub fn interrupted(state_dir: &Path) -> BTreeSet<ResourceId> {
+        State::read(&state_dir.join(FILE)).begun
+    }
+
+    /// Reads the file, and removes the interrupted refreshes from it. Also returns their resources.
     pub fn read(state_dir: &Path) -> (Refreshes, BTreeSet<ResourceId>) {
         let path = state_dir.join(FILE);
-        let mut state = State::default();
-        for line in fs::read(&path).unwrap_or_default().split_inclusive(|byte| *byte == b'\n') {
-            if let (false, Ok(Line { v: VERSION, record })) =
-                (is_torn(line), serde_json::from_slice(line))
-            {
-                state.apply(&record);
-            }
-        }
+        let state = State::read(&path);
         let refreshes = Refreshes { path, book: Mutex::new(Book { state, ..Book::default() }) };
 
         let old = fs::read(state_dir.join(FILE_1)).unwrap_or_default();
