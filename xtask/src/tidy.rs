@@ -6,6 +6,7 @@ mod features;
 mod file_names;
 mod finding;
 mod permissions;
+mod promises;
 mod pure;
 mod source;
 mod stages;
@@ -116,6 +117,7 @@ fn check_texts(texts: &[Text], files: &[String], permissions: &Permissions) -> V
         if path.ends_with(".md") && path != "CHANGELOG.md" {
             found.extend(documents::check_paths(path, text, &known));
             found.extend(test_filters::check(path, text, &tests));
+            found.extend(promises::check(path, text, &tests));
         }
     }
     found.extend(documents::check_rust_version(text_of("Cargo.toml"), text_of("README.md")));
