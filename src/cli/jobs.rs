@@ -70,7 +70,7 @@ resources without a new failure. You can also reboot a host that you have paused
 const UPGRADE_HELP: &str = "\
 Examples:
   quorate host upgrade --on all --package quorate.deb
-  quorate host upgrade --on all --version 0.7.0
+  quorate host upgrade --on all --version X.Y.Z
   quorate host upgrade --package quorate.deb ssh://h1 ssh://h2 ssh://h3
                        use ssh for agents that are too old or do not start
   quorate host upgrade --on all --etcd etcd-v3.5.30-linux-amd64.tar.gz

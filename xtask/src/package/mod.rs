@@ -24,7 +24,7 @@ use lab::ui::Ui;
   sudo apt install ./target/package/quorate_*.deb
   sudo apt install ./target/package/book/quorate-book_*.deb
 
-On 2 processors, the agent takes about 14 minutes to build, and quorate-book 4 more. \
+The programs are fully optimised, which takes much longer than `cargo build`. \
 With --agent, only the given programs are packaged. The package's version \
 number includes the time of the last commit. So apt treats a package from newer code as an \
 upgrade.")]
@@ -72,7 +72,7 @@ fn pack(args: Args, ui: Ui) -> anyhow::Result<ExitCode> {
     let agent = match args.agent {
         Some(agent) => agent,
         None => {
-            ui.line("agent", "building with all optimisations; this takes about 14 minutes");
+            ui.line("agent", "building with all optimisations; this takes a long time");
             image::dist_agent()?
         }
     };

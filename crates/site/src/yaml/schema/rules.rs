@@ -191,7 +191,8 @@ fn rule_key(key: &str) -> Value {
             let hosts =
                 |_| reference("texts", "the hosts whose exports win, highest priority first");
             json!({"description": "which export to use when hosts export the same name with \
-                 different values; default: `hold`, which uses none of them",
+                 different values; default: `hold`, which keeps the version that is already \
+                 applied, and otherwise uses none",
             "anyOf": [{"enum": ["hold", "newest", null]},
                 object(&["prefer"], hosts, &["prefer"])]})
         }
