@@ -354,7 +354,10 @@ impl<'a> LockPeers<'a> {
         };
         let is_over = |failed: &ServiceChange| {
             let own = tracked.record.passed.as_ref();
-            own.is_some_and(|own| own.is_newer_than(failed)) && self.have_left_behind(failed)
+            let is_rolled_back_to = |deploy| failed.deploys.contains(&deploy);
+            own.is_some_and(|own| own.is_newer_than(failed))
+                && self.have_left_behind(failed)
+                && !self.host.around.deploy().is_some_and(is_rolled_back_to)
         };
 
         for (name, service) in self.records().filter(|(name, _)| !self.table.is_forgiven(name)) {

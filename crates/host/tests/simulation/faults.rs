@@ -169,7 +169,7 @@ impl Shop {
         };
         // A restore forgets what only the store knew, and the locks of running turns.
         self.cluster.store.restore(backup);
-        self.judge.forget_stops();
+        self.judge.note_restore();
         for Host { machine, agent } in &mut self.hosts {
             machine.is_released = true;
             *agent = None;

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_base::ident::HostName;
-use quorate_exchange::locks::{Table, Wait};
+use quorate_exchange::locks::{Claim, Table, Wait};
 
 use super::balancer::Balancer;
 use super::faults::CLAIM_LEASE;
@@ -16,8 +16,8 @@ use super::{Cluster, Host};
 const NEWS_DELAY: u64 = CLAIM_LEASE + 3;
 /// How many seconds a probe needs to fail, and its agent to say so.
 const DETECTION_DELAY: u64 = 4;
-/// Enough seconds for the turns of all other hosts.
-const CURE_LIMIT: u64 = 100;
+/// How long a host may wait for its cure, not counting the turns of other hosts.
+const CURE_LIMIT: u64 = 60;
 
 /// What the judge must see.
 #[derive(Clone, Copy, Debug)]
@@ -77,6 +77,8 @@ pub(super) struct Judge {
     suspects: BTreeSet<HostName>,
     /// Whether a member has failed late in that time.
     has_late_failure: bool,
+    /// Whether an operator has released a host, or restored the store, in that time.
+    is_overridden: bool,
     /// The versions with which each host has passed.
     passed: BTreeSet<(HostName, Version)>,
     pub(super) restarts: u64,
@@ -98,6 +100,13 @@ impl Judge {
         self.reached.clear();
         self.seen_to_fail.clear();
         self.failing = Durations::default();
+        self.is_overridden = true;
+    }
+
+    /// The backup may say that a host is healthy, until its agent returns or its lease ends.
+    pub(super) fn note_restore(&mut self) {
+        self.forget_stops();
+        self.absent = Durations::default();
     }
 
     pub(super) fn observe(
@@ -150,7 +159,11 @@ impl Judge {
                 && !cluster.is_database_down
                 && app.is_some_and(|app| app.database != cluster.database)
                 && agent.as_ref().is_some_and(|agent| !agent.is_blocked());
-            if self.uncured.count(name, is_curable, cluster) > CURE_LIMIT {
+            let runs_turn = |(holder, claim): (&HostName, &Claim)| {
+                holder != name && !claim.running().is_empty() && cluster.claims.contains_key(holder)
+            };
+            let is_queued = is_curable && table.held.iter().any(runs_turn);
+            if !is_queued && self.uncured.count(name, is_curable, cluster) > CURE_LIMIT {
                 let text = format!("{name} gets no restart for its new database");
                 return Err(format!("{text}: {}", waits(hosts)));
             }
@@ -188,6 +201,7 @@ impl Judge {
         if cluster.shape.is_clustered && hosts.iter().all(is_settled) {
             self.suspects.clear();
             self.has_late_failure = false;
+            self.is_overridden = false;
         }
 
         // A stop ends when no host wants its change any more.
@@ -245,7 +259,7 @@ impl Judge {
                     && all.iter().any(|host| self.absent.of(&host.machine.name) == 0);
                 let is_unclear = version.quality == Quality::Late
                     && !is_any_healthy
-                    && self.suspects.contains(name);
+                    && (!is_healthy || self.suspects.contains(name));
                 return self.review_bad_write(name, version, is_healthy, is_unclear);
             }
             Deed::Migrates if !has_lock("migrate") => "migrates outside its turn",
@@ -267,7 +281,7 @@ impl Judge {
                     // A probe of the whole cluster cannot tell which of the changed members has
                     // failed late, so each of them gets its fix. No probe notices that at once.
                     let is_hidden = |other: &Machine| {
-                        (is_suspect && self.has_late_failure)
+                        (self.has_late_failure && (is_suspect || self.is_overridden))
                             || (other.has_failed_late(cluster)
                                 && self.is_recent_failure(&other.name, name))
                     };
