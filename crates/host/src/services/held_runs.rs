@@ -20,8 +20,8 @@ use quorate_resources::kind::ledger::UNDO;
 use quorate_resources::kind::{Outcome, gives_access};
 use quorate_resources::kind::{ProtectedServices, RunReport};
 
-const INTERRUPTED: &str = "the agent ended while this command ran, so its result is unknown; \
-                           check it, then repeat the command with `quorate retry`";
+const INTERRUPTED: &str = "this command was interrupted, or has failed under an earlier agent; \
+                           check its result, then repeat it with `quorate retry`";
 
 /// What a run must know when it starts.
 #[derive(Clone, Debug)]

@@ -107,12 +107,12 @@ impl TrackedService {
     }
 
     /// Takes over the failures that this host has had under the same lock. Nobody knows which
-    /// release the process is, so only a restart can show that it works.
+    /// release the process is, or how far a migration has got, so only another run can end them.
     pub(super) fn inherit_failures(&mut self, failures: Vec<FailedChange>) {
         let record = &mut self.record;
         failures.into_iter().for_each(|failure| add_failure(&mut record.failures, failure));
         if record.wanted_failure().is_some() {
-            record.owes_restart |= !self.service.is_command;
+            record.owes_restart = true;
             record.must_stay_healthy = true;
             record.passed = None;
         }

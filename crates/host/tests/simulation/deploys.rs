@@ -37,6 +37,8 @@ pub(super) struct Deployer {
     /// The release in the files with each digest.
     releases: BTreeMap<String, Release>,
     command: Option<DeployCommand>,
+    /// Whether a command may go in steps.
+    pub(super) uses_steps: bool,
 }
 
 struct DeployCommand {
@@ -50,8 +52,12 @@ struct DeployCommand {
 
 impl Deployer {
     pub(super) fn new() -> Self {
-        let mut deployer =
-            Deployer { deploys: Deploys::default(), releases: BTreeMap::new(), command: None };
+        let mut deployer = Deployer {
+            deploys: Deploys::default(),
+            releases: BTreeMap::new(),
+            command: None,
+            uses_steps: true,
+        };
         let first = deployer.record_of(Release::first(), 0);
         deployer.deploys = deployer.deploys.with([(1, first)]);
         deployer
@@ -140,7 +146,8 @@ impl Deployer {
     }
 
     fn begin(&mut self, goal: RolloutGoal, dice: &mut Dice, cluster: &mut Cluster) {
-        let steps = STEPS[dice.index(STEPS.len())].to_vec();
+        let steps =
+            if self.uses_steps { STEPS[dice.index(STEPS.len())].to_vec() } else { Vec::new() };
         cluster.note(format_args!("   in the steps {steps:?}"));
         let settings = RolloutSettings {
             by: "ann".to_owned(),

@@ -61,6 +61,7 @@ pub(super) struct Judge {
     working: Durations,
     down: Durations,
     holding: Durations,
+    attended: Durations,
     uncured: Durations,
     in_circle: Durations,
     holding_and_waiting: Durations,
@@ -134,6 +135,7 @@ impl Judge {
                 self.holding.count(name, cluster.locks_of(name).contains("app"), cluster);
             }
             let is_active = agent.is_some() && machine.pause.is_none();
+            self.attended.count(name, is_active, cluster);
 
             if let Some(deploy) = agent.as_ref().and_then(|agent| agent.passed_deploy())
                 && deploy.release.without.as_ref() != Some(name)
@@ -145,7 +147,9 @@ impl Judge {
                     ));
                 }
                 self.passed.extend(deploy.release.files.values().map(|own| (name.clone(), *own)));
-                machine.is_new &= !machine.runs(&deploy.release, cluster);
+                if machine.is_new && machine.runs(&deploy.release, cluster) {
+                    machine.is_new = !cluster.has_passed(name);
+                }
                 machine.is_released &= !cluster.locks_of(name).is_empty()
                     || cluster.store.has_key_ending("/lock-pass");
             }
@@ -236,7 +240,10 @@ impl Judge {
             || cluster.shape.is_clustered
             || others().any(|other| self.absent.of(&other.name) <= NEWS_DELAY);
         // The agent has had the time to see that its service works.
-        let is_healthy = self.working.of(name) > 3 && machine.works("app", cluster);
+        let is_seen_to_work =
+            |own: &Machine| self.working.of(&own.name) > 3 && own.works("app", cluster);
+        let is_healthy = is_seen_to_work(machine)
+            && (!cluster.shape.is_clustered || others().all(is_seen_to_work));
 
         let violation = match deed {
             Deed::Unlists if is_healthy && !has_cover => "unlists the last backend",
@@ -283,7 +290,7 @@ impl Judge {
                     let is_hidden = |other: &Machine| {
                         (self.has_late_failure && (is_suspect || self.is_overridden))
                             || (other.has_failed_late(cluster)
-                                && self.is_recent_failure(&other.name, name))
+                                && self.is_unseen_failure(&other.name, name))
                     };
                     let is_down =
                         |other: &&Machine| !other.works("app", cluster) && !other.is_released;
@@ -303,6 +310,10 @@ impl Judge {
             {
                 "publishes the port of a release that it has not started"
             }
+            Deed::Publishes { .. } => {
+                self.absent.count(name, false, cluster);
+                return Ok(());
+            }
             Deed::ReleasesLock if self.restarted.remove(name) => {
                 let is_back = cluster.shape.is_clustered || cluster.exports.contains_key(name);
                 let has_failed = agent.as_ref().is_none_or(|agent| !agent.is_confirmed());
@@ -316,9 +327,10 @@ impl Judge {
         Err(format!("{name} {violation}"))
     }
 
-    /// Whether a member was still working just before `observer` took its lock.
-    fn is_recent_failure(&self, member: &HostName, observer: &HostName) -> bool {
-        self.down.of(member) <= self.holding.of(observer) + DETECTION_DELAY
+    /// Whether a member's agent could not report its failure before `observer` took its lock.
+    fn is_unseen_failure(&self, member: &HostName, observer: &HostName) -> bool {
+        let seconds = self.down.of(member).min(self.attended.of(member));
+        seconds <= self.holding.of(observer) + DETECTION_DELAY
     }
 
     fn review_bad_write(

@@ -4,7 +4,8 @@
 //!
 //! One step is a second. `faults` lists what happens, and `judge` what must hold at every moment.
 //!
-//! `QUORATE_SEEDS=N` tries N seeds, and `QUORATE_SEED=N` repeats one and prints its story.
+//! `QUORATE_SEEDS=N` tries N seeds, and `QUORATE_SEED=N` repeats one and prints its story. A release
+//! build tries about 50 seeds in a second.
 
 mod agent;
 mod balancer;
@@ -12,6 +13,7 @@ mod deploys;
 mod faults;
 mod judge;
 mod machine;
+mod scenarios;
 mod site;
 mod store;
 
@@ -71,6 +73,13 @@ impl Cluster {
         entry.map(|entry| Claim::decode(entry).locks).unwrap_or_default()
     }
 
+    /// Whether the standing of a host says that `app` has worked there.
+    fn has_passed(&self, host: &HostName) -> bool {
+        let table = self.table();
+        let mut services = table.standings.get(host).into_iter().flat_map(|own| &own.services);
+        services.any(|own| own.lock == "app" && own.passed.is_some())
+    }
+
     fn note(&mut self, text: std::fmt::Arguments<'_>) {
         if let Some(trace) = &mut self.trace {
             trace.push_str(&format!("{:4} {text}\n", self.now));
@@ -98,6 +107,11 @@ impl Shop {
     fn new(seed: u64, trace: Option<String>) -> Shop {
         let mut dice = Dice::new(seed);
         let shape = Shape::new(&mut dice);
+        let count = if shape.is_clustered { 3 } else { 2 + dice.index(3) };
+        Shop::with_hosts(dice, shape, count, trace)
+    }
+
+    fn with_hosts(mut dice: Dice, shape: Shape, count: usize, trace: Option<String>) -> Shop {
         let mut cluster = Cluster {
             shape,
             now: 0,
@@ -113,7 +127,6 @@ impl Shop {
         };
         cluster.note(format_args!("{shape:?}"));
 
-        let count = if shape.is_clustered { 3 } else { 2 + dice.index(3) };
         let mut hosts = Vec::new();
         for number in 1..=count {
             let name = HostName::parse(&format!("w{number}")).expect("a host name");

@@ -28,7 +28,7 @@ collect:
 ";
 
 /// What stays the same throughout one simulation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Shape {
     /// The members of `app` need a quorum. They export nothing, and each probe tests all of them.
     pub(super) is_clustered: bool,

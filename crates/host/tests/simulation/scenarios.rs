@@ -1,0 +1,129 @@
+//! Sequences that few random seeds reach. The judge watches them as it does any other run.
+
+use dice::Dice;
+
+use super::Shop;
+use super::agent::Agent;
+use super::site::{Quality, Release, Shape};
+
+/// Enough seconds for the turns of all hosts, even if they fail.
+const LONG_ENOUGH: u64 = 90;
+
+impl Shop {
+    /// Three hosts that work with the first release.
+    fn settled(shape: Shape) -> Shop {
+        let mut shop = Shop::with_hosts(Dice::new(0), shape, 3, None);
+        shop.deployer.uses_steps = false;
+        shop.pass(10);
+        shop
+    }
+
+    #[track_caller]
+    fn pass(&mut self, seconds: u64) {
+        for _ in 0..seconds {
+            self.pass_second().unwrap();
+            self.cluster.now += 1;
+        }
+    }
+
+    /// Returns the index of the first host for which `condition` becomes true.
+    #[track_caller]
+    fn pass_until(&mut self, condition: impl Fn(&Shop, usize) -> bool) -> usize {
+        for _ in 0..LONG_ENOUGH {
+            if let Some(at) = (0..self.hosts.len()).find(|at| condition(self, *at)) {
+                return at;
+            }
+            self.pass(1);
+        }
+        panic!("the condition holds for no host");
+    }
+
+    fn deploy(&mut self, release: &Release) {
+        self.deployer.deploy(release.clone(), &mut self.dice, &mut self.cluster);
+    }
+
+    fn deploy_unit(&mut self, quality: Quality) -> Release {
+        let release = self.deployer.new_release("unit", quality);
+        self.deploy(&release);
+        release
+    }
+
+    fn runs(&self, at: usize, release: &Release) -> bool {
+        self.hosts[at].machine.runs(release, &self.cluster)
+    }
+
+    fn count_running(&self, release: &Release) -> usize {
+        (0..self.hosts.len()).filter(|at| self.runs(*at, release)).count()
+    }
+
+    fn restart_agent(&mut self, at: usize) {
+        self.hosts[at].agent = Some(Agent::start(&mut self.hosts[at].machine));
+    }
+}
+
+#[test]
+fn last_healthy_backend_waits_for_another() {
+    let mut shop = Shop::settled(Shape::default());
+    for host in &mut shop.hosts[1..] {
+        host.agent = None;
+        host.machine.processes.clear();
+    }
+    shop.pass(20);
+
+    let release = shop.deploy_unit(Quality::Good);
+    shop.pass(LONG_ENOUGH);
+    assert_eq!(shop.count_running(&release), 0);
+}
+
+#[test]
+fn service_that_leaves_in_its_turn_is_listed_when_it_returns() {
+    let mut shop = Shop::settled(Shape { can_reload: true, ..Shape::default() });
+    // The drain then lasts until the next deploy arrives.
+    shop.balancer.stalled_until = shop.cluster.now + 20;
+    let release = shop.deploy_unit(Quality::Good);
+    let at = shop.pass_until(|shop, at| !shop.hosts[at].machine.locks.is_empty());
+    let without = Some(shop.hosts[at].machine.name.clone());
+    let smaller = Release { without, ..release.clone() };
+    shop.deploy(&smaller);
+    shop.pass(LONG_ENOUGH);
+
+    shop.deploy(&release);
+    shop.pass(LONG_ENOUGH);
+    assert_eq!(shop.cluster.exports.len(), 3);
+}
+
+#[test]
+fn interrupted_restart_is_repeated_after_a_second_crash() {
+    let mut shop = Shop::settled(Shape::default());
+    let release = shop.deploy_unit(Quality::Good);
+    let at = shop.pass_until(|shop, at| !shop.hosts[at].machine.state.begun_refreshes.is_empty());
+    shop.restart_agent(at);
+    shop.restart_agent(at);
+
+    shop.pass(LONG_ENOUGH);
+    assert_eq!(shop.count_running(&release), 3);
+}
+
+#[test]
+fn intact_member_waits_for_the_broken_one_after_maintenance() {
+    let mut shop = Shop::settled(Shape { is_clustered: true, ..Shape::default() });
+    let good = shop.deploy_unit(Quality::Good);
+    let intact = shop.pass_until(|shop, at| shop.runs(at, &good));
+    shop.pass_until(|shop, at| at != intact && shop.runs(at, &good));
+
+    // The second host takes the bad release within its turn, while the third still lacks both.
+    let bad = shop.deploy_unit(Quality::Bad);
+    let broken = shop.pass_until(|shop, at| shop.runs(at, &bad));
+    shop.hosts[broken].agent = None;
+    shop.pass(20);
+    shop.hosts[intact].machine.pause = Some(true);
+    shop.pass(5);
+    shop.hosts[intact].machine.pause = None;
+
+    let fix = shop.deploy_unit(Quality::Good);
+    shop.pass(LONG_ENOUGH);
+    assert_eq!(shop.count_running(&fix), 0);
+    shop.restart_agent(broken);
+    shop.pass(LONG_ENOUGH);
+    assert_eq!(shop.count_running(&fix), 3);
+}
