@@ -10,7 +10,8 @@
 //! 3. A turn takes all its locks at once, also that of a migration of the same change. It never
 //!    waits for another lock, a fix or a person.
 //! 4. A healthy host takes its turn only while no other host is out. With a `while` export, it also
-//!    needs another healthy host. Unhealthy hosts go first.
+//!    needs another healthy host. Unhealthy hosts go first. But a probe may test a whole cluster,
+//!    so a host that only fails its probe waits for one that a turn may have broken.
 //! 5. A change is stopped when it breaks a healthy host, in its turn or while another host still
 //!    lacks it. One that has not passed anywhere is tried on one unhealthy host at most.
 //! 6. Nothing blocks a fix. A host whose export is withdrawn, or that a change has broken, need not
