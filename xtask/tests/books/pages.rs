@@ -132,6 +132,25 @@ fn engine_write_and_shell_go_on_at_a_block_of_a_page() {
 
 #[test]
 #[ignore = "needs a container engine"]
+fn engine_failure_keeps_the_log_files_of_a_node() {
+    let script = "mkdir /var/log/shop; echo sold out >/var/log/shop/a.log; false";
+    let said = project(&format!("<!-- quorate: -->\n```sh\n{script}\n```\n")).run("check p.md", 1);
+    let logs = said.lines().find_map(|line| line.split_once(" are in ")).unwrap().1;
+    let kept = std::fs::read_to_string(format!("{logs}/h1.var-log.log")).unwrap();
+    assert_has(&kept, &["/var/log/shop/a.log", "sold out"]);
+}
+
+#[test]
+#[ignore = "needs a container engine"]
+fn engine_accept_that_cannot_ask_runs_only_once() {
+    let project = project("<!-- quorate: -->\n```console\n$ echo new\nold\n```\n");
+    let said = project.run("accept p.md </dev/null", 1);
+    assert_has(&said, &["+new", "pass --yes"]);
+    assert_eq!(said.matches("page p.md").count(), 1, "{said}");
+}
+
+#[test]
+#[ignore = "needs a container engine"]
 fn engine_draft_and_list_need_no_header() {
     let text = "On node2:\n```sh\nshop --peer <node1-ip>\n```\n";
     let project = project(text);

@@ -44,6 +44,13 @@ pub struct Manner {
     pub hidden: bool,
 }
 
+impl Manner {
+    /// Whether the author has confirmed all changes, or can be asked.
+    fn can_change_text(self) -> bool {
+        self.yes || std::io::stdin().is_terminal()
+    }
+}
+
 /// Runs chapters, shows the differences, and writes the new output into each chapter's text and
 /// record file.
 pub fn run(project: &Project, options: &Options, manner: Manner) -> anyhow::Result<ExitCode> {
@@ -58,6 +65,9 @@ pub fn run(project: &Project, options: &Options, manner: Manner) -> anyhow::Resu
         }
     }
     trial::prepare(project, &pages, options)?;
+    if !manner.can_change_text() {
+        note(options, "note: there is no terminal to ask on, so no text changes without --yes");
+    }
     // Without `--yes`, the command asks the author to confirm each chapter's changes. In that case,
     // run one chapter at a time.
     let options = &Options { jobs: if manner.yes { options.jobs } else { 1 }, ..options.clone() };
@@ -121,9 +131,15 @@ fn observe(
 
     let mut first = trial::run(project, page, options, &policy, |_| Ok(()))?;
     report::warnings(project, &first.warnings);
+    accept::hold_consequences(chapter, &mut first.observed);
     let seen = &mut first.observed.seen;
     let is_chosen = |at: &usize| options.block.is_none() || chapter.blocks[*at].id == options.block;
     seen.retain(|at, seen| is_chosen(at) || compare::has_failed(&chapter.blocks[*at], seen));
+
+    // Further runs only confirm new text, which `save` would then refuse to write.
+    if !manner.can_change_text() {
+        return Ok(first);
+    }
 
     let edited = accept::edited_blocks(chapter, &first.observed);
     if chapter.header.dialect.shows_real_values && !edited.is_empty() {
@@ -144,6 +160,7 @@ fn observe(
         {
             seen.unconfirmed = Some(accept::NOT_REACHED.to_owned());
         }
+        accept::hold_consequences(chapter, &mut first.observed);
     }
 
     // After a contradiction, other blocks may have passed by luck too, so the count starts again.
@@ -216,7 +233,7 @@ fn write_plain(project: &Project, chapter: &Chapter, manner: Manner) -> anyhow::
     let texts = plain::texts(project, chapter)?;
     let mut record = records::read(project, &chapter.name)?;
     let is_valid = plain::drifts(project, chapter, &record).is_empty();
-    if texts.is_empty() || (is_valid && !manner.yes && !std::io::stdin().is_terminal()) {
+    if texts.is_empty() || (is_valid && !manner.can_change_text()) {
         return Ok(true);
     }
     show(project, &texts)?;

@@ -126,11 +126,8 @@ fn in_page(project: &Project, args: &Args) -> anyhow::Result<Seat> {
         return Err(Exit::error(Exit::USAGE, "name one page, as PAGE or PAGE:LINE"));
     };
     let chapter = page.chapter;
-    let is_at_line = |block: &Block| {
-        let last = chapter.source.at(block.span.1);
-        *last.file == *page.path && args.line().is_some_and(|(_, line)| line <= last.line)
-    };
-    let end = chapter.blocks.iter().position(is_at_line).unwrap_or(chapter.blocks.len());
+    let named = args.line().and_then(|(_, line)| block_at(&chapter, &page.path, line));
+    let end = named.unwrap_or(chapter.blocks.len());
     let block = chapter.blocks.get(end);
     let own = match block.map(|block| &block.place) {
         Some(Place::Nodes(nodes)) => nodes,
@@ -147,8 +144,43 @@ fn in_page(project: &Project, args: &Args) -> anyhow::Result<Seat> {
     Ok(Seat { chapter, end, node, user })
 }
 
+/// The position of the block that has this line or expects it as output, or else of the next one.
+fn block_at(chapter: &Chapter, path: &str, line: usize) -> Option<usize> {
+    let is_line = |index: usize| {
+        let at = chapter.source.at(index);
+        *at.file == *path && at.line == line
+    };
+    let expects_line = |block: &Block| {
+        let mut steps = block.console().into_iter().flat_map(|console| &console.steps);
+        steps.any(|step| (0..step.expected.len()).any(|number| is_line(step.line_of(number))))
+    };
+    let reaches_line = |block: &Block| {
+        let last = chapter.source.at(block.span.1);
+        *last.file == *path && line <= last.line
+    };
+    let blocks = || chapter.blocks.iter();
+    blocks().position(expects_line).or_else(|| blocks().position(reaches_line))
+}
+
 fn no_node(node: &str, chapters: &[&Chapter]) -> anyhow::Error {
     let names = chapters.iter().flat_map(|it| &it.header.names).map(String::as_str);
     let names = Vec::from_iter(BTreeSet::from_iter(names)).join(", ");
     Exit::error(Exit::ABSENT, format!("no node {node}; choose from {names}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::document::marks;
+
+    #[test]
+    fn line_of_an_output_names_the_block_that_prints_it() {
+        let text = "<!-- quorate: -->\n```sh\na\n```\n<!-- quorate: output -->\n```\n1\n```\n\
+                    Text\n```sh\nb\n```\n<!-- quorate: expect [\"2\"] -->\n";
+        let page =
+            marks::read("p.md", text, &|_| Err(std::io::ErrorKind::NotFound.into())).unwrap();
+        for (line, block) in [(3, Some(0)), (7, Some(0)), (9, Some(1)), (13, Some(1)), (14, None)] {
+            assert_eq!(block_at(&page, "p.md", line), block, "line {line}");
+        }
+    }
 }

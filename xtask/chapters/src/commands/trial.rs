@@ -17,6 +17,12 @@ use lab::ui::Ui;
 
 const JOURNAL: &str = "journalctl --sync; journalctl --no-pager --lines 10000";
 
+/// Prints the end of each text file in `/var/log`, below its name. Those of the package manager
+/// come from the image.
+const LOG_FILES: &str = "grep -rIl . /var/log 2>/dev/null \
+    | grep -vE '^/var/log/(apt/|(dpkg|alternatives|bootstrap|fontconfig)\\.log)' \
+    | while read -r file; do tail -v -n 1000 \"$file\"; done";
+
 /// Time limit for a question about a version. A server may ignore `--version`, and never end.
 const VERSION_LIMIT: Duration = Duration::from_secs(10);
 
@@ -146,6 +152,13 @@ fn keep_logs(
         if chapter.header.has_systemd() {
             let journal = cluster.exec(&node, JOURNAL, Duration::from_secs(30));
             log.extend(journal.map(|output| output.lines).unwrap_or_default());
+        }
+
+        // Many servers write neither to the journal nor to their output.
+        if let Ok(files) = cluster.exec(&node, LOG_FILES, lab::STEP_LIMIT)
+            && files.exit == 0
+        {
+            logs.insert(format!("{node}.var-log"), files.lines);
         }
     }
     let folder = project.logs(&chapter.name);

@@ -2,11 +2,19 @@
 
 use similar::TextDiff;
 
+use super::accept::failures;
 use super::{Drift, advice, lookalikes};
 use crate::document::pattern::{Checked, json};
-use crate::document::{Action, Block, Chapter, Console, Finding, Match, Op, Role, Step, colour};
+use crate::document::{
+    Action, Block, Chapter, Console, Finding, Match, Mode, Op, Role, Step, colour,
+};
 use crate::record::{Seen, StepRecord};
 use lab::surroundings::Hint;
+
+/// Of a long output, a report shows so many lines from the start, and from the end.
+const SHOWN_AT_EACH_END: usize = 50;
+/// The same for a background command that has not printed the expected lines.
+const SHOWN_OF_SERVER: usize = 5;
 
 /// Compares the output of a block with the chapter's text. Returns `None` if they match.
 pub(crate) fn run(chapter: &Chapter, block: &Block, seen: &Seen) -> Option<Drift> {
@@ -47,7 +55,8 @@ pub(crate) fn run(chapter: &Chapter, block: &Block, seen: &Seen) -> Option<Drift
             None => format!("exit {}", got.exit),
         };
         if wrong_exit.is_some() && dialect.stops_at_failure {
-            let found = drift(step.line, what, printed(chapter, step, &got.lines));
+            let found =
+                drift(step.line, what, printed(chapter, step, &got.lines, SHOWN_AT_EACH_END));
             let is_last = console.steps.iter().rfind(|it| it.role != Role::Output) == Some(step);
             let mut next = advice::after_failure(chapter, console, got, is_last);
             if !is_last && console.eventually.is_some() && console.wait.is_none() {
@@ -59,6 +68,8 @@ pub(crate) fn run(chapter: &Chapter, block: &Block, seen: &Seen) -> Option<Drift
         let mut found = drift(index, what, diff);
         if wrong_exit.is_some() {
             found.next = "if this exit code is correct, add it to the block with exit=".to_owned();
+        } else if let Some(why) = failures::in_output(block, seen) {
+            found.next = why;
         }
         return Some(found);
     }
@@ -66,7 +77,10 @@ pub(crate) fn run(chapter: &Chapter, block: &Block, seen: &Seen) -> Option<Drift
     let step = console.steps.get(seen.steps.len());
     let mut diff = Vec::new();
     if let Some(step) = step.filter(|_| dialect.stops_at_failure) {
-        diff = printed(chapter, step, &seen.unfinished);
+        // A background command never stops printing, and the saved logs have all its lines.
+        let is_running = matches!(console.mode, Mode::Start(_));
+        let each_end = if is_running { SHOWN_OF_SERVER } else { SHOWN_AT_EACH_END };
+        diff = printed(chapter, step, &seen.unfinished, each_end);
         diff.extend(missing(chapter, console, step, &seen.unfinished));
     }
     Some(drift(step.map_or(block.span.0, |step| step.line), trouble, diff))
@@ -184,11 +198,10 @@ pub(crate) fn missed_exit(console: &Console, got: &[StepRecord], number: usize) 
 
 /// Shows a failed command with its output, whatever the chapter expects. Of a long output, it shows
 /// the start and the end.
-fn printed(chapter: &Chapter, step: &Step, lines: &[String]) -> Vec<String> {
-    const EACH_END: usize = 50;
+fn printed(chapter: &Chapter, step: &Step, lines: &[String], each_end: usize) -> Vec<String> {
     let mut lines = lines.to_vec();
-    if lines.len() > 2 * EACH_END {
-        let middle = EACH_END..lines.len() - EACH_END;
+    if lines.len() > 2 * each_end {
+        let middle = each_end..lines.len() - each_end;
         lines.splice(middle.clone(), [format!("({} more lines)", middle.len())]);
     }
     let lines = lines.iter().map(|line| format!("        {line}"));
@@ -199,6 +212,17 @@ fn heading(chapter: &Chapter, step: &Step) -> String {
     let command = step.command.lines().next().unwrap_or("(output of the background command)");
     let prompt = if step.role == Role::Typed { '>' } else { '$' };
     format!("{:>5} | {prompt} {command}", chapter.source.at(step.line).line)
+}
+
+/// The commands whose output a step compares. For the output of a whole block, these are all.
+fn headings(chapter: &Chapter, console: &Console, step: &Step) -> Vec<String> {
+    if step.role != Role::Output {
+        return vec![heading(chapter, step)];
+    }
+    // The page does not show the command of such a client.
+    let implied = usize::from(console.client().is_some_and(|client| client.is_implied));
+    let commands = console.steps.iter().skip(implied).filter(|own| own.role != Role::Output);
+    commands.map(|command| heading(chapter, command)).collect()
 }
 
 /// Whether the output of this step is ignored. This applies if the block is hidden from readers and
@@ -235,7 +259,7 @@ pub(crate) fn difference(
     step: &Step,
     actual: &[String],
 ) -> (usize, Vec<String>) {
-    let mut diff = vec![heading(chapter, step)];
+    let mut diff = headings(chapter, console, step);
     // The diff of such a step leaves out lines, and may pair the wrong ones.
     let skips_lines = console.how != Match::Exact || step.expected.iter().any(|it| it == "...");
     let missing = skips_lines.then(|| missing(chapter, console, step, actual));
@@ -261,6 +285,8 @@ pub(crate) fn difference(
         step.line_of((console.how == Match::Unordered).then(written).flatten().unwrap_or(at))
     };
     let number = |at: usize| chapter.source.at(index(at)).line;
+    // The columns of a table follow its rows, so other rows explain other spaces.
+    let has_other_rows = ops.iter().any(|op| matches!(op, Op::Drop(_) | Op::Insert(_)));
     for op in ops {
         match op {
             Op::Keep(at, line) => diff.push(format!("{:>5}   {}", number(at), actual[line])),
@@ -269,7 +295,9 @@ pub(crate) fn difference(
                 first.get_or_insert(at);
                 diff.push(format!("{:>5} - {}", number(at), expected[at]));
                 diff.push(format!("      + {}", actual[line]));
-                diff.extend(lookalikes::difference(&expected[at], &actual[line]));
+                if !(has_other_rows && expected[at].contains(" | ")) {
+                    diff.extend(lookalikes::difference(&expected[at], &actual[line]));
+                }
             }
             Op::Drop(at) => {
                 first.get_or_insert(at);

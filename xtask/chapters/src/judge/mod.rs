@@ -112,8 +112,18 @@ impl Policy {
     /// Judges all that a run has observed.
     pub(crate) fn judge(&self, chapter: &Chapter, observed: &Observed) -> Verdict {
         let mut verdict = Verdict::default();
+        let followers = accept::failures::followers(chapter, observed);
         for (index, seen) in &observed.seen {
-            let Verdict { drifts, warnings } = self.judge_block(chapter, *index, seen);
+            let Verdict { mut drifts, warnings } = self.judge_block(chapter, *index, seen);
+
+            // `accept` would refuse this output, so the report must not advise it.
+            let block = &chapter.blocks[*index];
+            if let (Some(drift), Some(advice)) = (drifts.first_mut(), followers.get(index))
+                && !compare::has_failed(block, seen)
+                && !compare::has_shown_output(block, seen)
+            {
+                drift.next.clone_from(advice);
+            }
             verdict.drifts.extend(drifts);
             verdict.warnings.extend(warnings);
         }

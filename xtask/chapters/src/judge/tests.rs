@@ -30,7 +30,10 @@ fn short_page(lines: &str) -> Chapter {
 
 /// A run in which the last command of the last block prints these lines.
 fn printing(chapter: &Chapter, lines: &[&str]) -> Outputs {
-    let index = chapter.blocks.len() - 1;
+    printing_at(chapter, chapter.blocks.len() - 1, lines)
+}
+
+fn printing_at(chapter: &Chapter, index: usize, lines: &[&str]) -> Outputs {
     let console = chapter.blocks[index].console().unwrap();
     let last = console.steps.iter().rposition(|step| step.role != Role::Output).unwrap();
     let lines = Vec::from_iter(lines.iter().map(|line| (*line).to_owned()));
@@ -97,6 +100,68 @@ fn error_that_is_shown_expected_or_caused_passes() {
     }
 }
 
+#[test]
+fn output_after_a_failure_is_not_accepted_or_advised() {
+    let first = "```sh¶$ psql <a¶CREATE¶```";
+    let later = "```sh¶$ count¶3 rows¶```";
+    for (between, printed, is_written) in
+        [("", "ERROR:  no", false), ("", "CREATED", true), ("@event reset", "ERROR:  no", true)]
+    {
+        let chapter = short_page(&format!("{first}¶{between}¶{later}"));
+        let mut seen = Outputs::from([(1, Seen::default())]);
+        seen.extend(printing_at(&chapter, 0, &[printed]));
+        seen.extend(printing(&chapter, &["0 rows"]));
+        let mut observed = Observed { seen, ..Observed::default() };
+
+        let drifts = Policy::default().judge(&chapter, &observed).drifts;
+        assert_eq!(drifts[0].next.contains("accept"), printed == "CREATED", "{drifts:?}");
+        assert_eq!(drifts[1].next.contains("accept"), is_written, "{drifts:?}");
+
+        accept::hold_consequences(&chapter, &mut observed);
+        let edits = accept::edits(&chapter, &observed.seen, &observed.again);
+        assert_eq!(edits.iter().any(|edit| edit.lines == ["0 rows"]), is_written, "{edits:?}");
+    }
+}
+
+#[test]
+fn accept_never_removes_a_line_that_a_block_waits_for() {
+    for block in [
+        "@run eventually=2s¶```sh¶$ ask¶one answers¶two answers¶```",
+        "@run wait=2s match=unordered¶```sh¶$ ask¶two answers¶one answers¶```",
+        r#"@run eventually=2s¶```sh¶ask¶```¶@expect ["one answers", "two answers"]"#,
+    ] {
+        let chapter = short_page(block);
+        let mut seen = printing(&chapter, &["one answers"]);
+        seen.get_mut(&0).unwrap().has_waited_out = true;
+        assert_eq!(accept::edits(&chapter, &seen, &seen), [], "{block}");
+        assert!(!check(&chapter, &["one answers"]).contains("accept"), "{block}");
+    }
+}
+
+#[test]
+fn wrong_output_of_a_script_shows_all_its_commands() {
+    let chapter = short_page(r#"```sh¶dig a¶grep -q b c¶```¶@expect ["1"]"#);
+    let report = check(&chapter, &[]);
+    assert!(report.contains("3 | $ dig a\n    4 | $ grep -q b c\n"), "{report}");
+}
+
+#[test]
+fn title_of_a_table_with_other_rows_gets_no_remark() {
+    let chapter = short_page("```sh¶$ list¶id |  name¶1 | kettle¶(1 row)¶```");
+    let has_remark = |lines: &[&str]| check(&chapter, lines).contains("spaces or tabs");
+    assert!(!has_remark(&["id | name", "(0 rows)"]));
+    assert!(has_remark(&["id | name", "1 | kettle", "(1 row)"]));
+}
+
+#[test]
+fn report_shortens_the_output_of_a_background_command() {
+    let chapter = short_page("@run bg=a¶```sh¶$ ping a¶...¶pong¶```");
+    let unfinished = Vec::from_iter((1..=60).map(|number| format!("reply {number}")));
+    let seen = Seen { unfinished, trouble: Some("late".into()), ..Seen::default() };
+    let report = compare::run(&chapter, &chapter.blocks[0], &seen).unwrap().report();
+    assert!(report.contains("(50 more lines)") && report.contains("reply 60"), "{report}");
+}
+
 fn shop(properties: &str) -> Unit {
     let text = format!("Id=shop.service InvocationID=1 ActiveState=active {properties}");
     Unit::parse(&Vec::from_iter(text.split(' ').map(str::to_owned))).unwrap()
@@ -127,6 +192,7 @@ fn only_units_that_the_text_starts_are_watched() {
         ("systemctl stop shop; service shop start", "", true),
         ("systemctl start shop; systemctl stop other", "", true),
         ("./install", "InvocationID=2", true),
+        ("systemctl restart store", "InvocationID=2 NRestarts=5 Names=store.service", true),
         ("systemctl start shop; pkill -9 shop", "InvocationID=2", false),
         ("systemctl start shopping", "ActiveState=failed", false),
         ("ls", "InvocationID=2 NRestarts=1", false),

@@ -63,7 +63,7 @@ pub(crate) fn health(unit: &Unit, uptime: Duration, waited: Duration) -> Health 
 /// Whether a block has started a unit, and has not ended it again. A script may have done so.
 pub(crate) fn is_started_by(block: &Block, before: Option<&Unit>, unit: &Unit) -> bool {
     for call in calls(block).iter().rev() {
-        let is_named = call.iter().any(|word| names(word, &unit.name));
+        let is_named = call.iter().any(|word| means(word, unit));
         if is_request(call) && (is_named || call.iter().any(|word| word == "kill")) {
             return false;
         }
@@ -141,7 +141,7 @@ pub(crate) fn finding(block: &Block, node: &str, unit: &Unit, health: Health) ->
         Health::Fine | Health::Undecided => return None,
     };
     let starts = |step: &&Step| {
-        words(&step.command).any(|word| names(word, name))
+        words(&step.command).any(|word| means(word, unit))
             && words(&step.command).any(|word| STARTS.contains(&word))
     };
     let line = servers::steps(block).iter().rfind(starts).map_or(block.span.0, |step| step.line);
@@ -174,6 +174,10 @@ fn words(text: &str) -> impl Iterator<Item = &str> {
 fn names(word: &str, unit: &str) -> bool {
     unit.strip_prefix(word)
         .is_some_and(|rest| matches!(rest, "" | ".service") || rest.starts_with('@'))
+}
+
+fn means(word: &str, unit: &Unit) -> bool {
+    unit.names.iter().any(|name| names(word, name))
 }
 
 fn is_for_systemd(call: &[String]) -> bool {

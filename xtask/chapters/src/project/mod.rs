@@ -43,6 +43,8 @@ pub struct Project {
     is_own: bool,
     /// Whether commands find this book only with `--book`.
     needs_flag: bool,
+    /// Whether the book has the next two rights without any flag.
+    is_trusted: bool,
     /// Whether the user trusts the book with nodes that run systemd.
     pub allows_systemd: bool,
     /// Whether the user trusts the book with nodes that may change their own network.
@@ -142,6 +144,7 @@ impl Project {
         let own =
             surroundings.toolkit.as_ref().and(fs::canonicalize(paths::root().join("book")).ok());
         let is_own = own.as_ref() == Some(&full);
+        let is_trusted = own.is_some_and(|own| full.starts_with(own));
         // Two books can be in folders of the same name, so the name gets a digest of the path.
         let digest = document::digest(&[full.display().to_string()]);
         let work =
@@ -150,8 +153,9 @@ impl Project {
             folder: inner.iter().map(|part| format!("{}/", part.to_string_lossy())).collect(),
             work: std::path::absolute(surroundings.cache.join(work))?,
             limit,
-            allows_systemd: own.as_ref().is_some_and(|own| full.starts_with(own)),
-            allows_net_admin: own.is_some_and(|own| full.starts_with(own)),
+            is_trusted,
+            allows_systemd: is_trusted,
+            allows_net_admin: is_trusted,
             needs_flag: !is_own,
             root,
             settings,
@@ -177,6 +181,7 @@ impl Project {
             settings: Settings::default(),
             is_own: false,
             needs_flag: false,
+            is_trusted: false,
             allows_systemd: false,
             allows_net_admin: false,
             overrides: Overrides::default(),
@@ -212,10 +217,18 @@ impl Project {
     }
 
     /// Inserts `--book FOLDER` into each command that a message suggests, if the command would not
-    /// find this book otherwise.
+    /// find this book otherwise. `accept` also gets the rights that the user has given to this run.
     pub(crate) fn hint(&self, text: &str) -> String {
+        let mut accept = Hint::Accept.to_string();
+        if self.allows_systemd && !self.is_trusted {
+            accept.push_str(" --allow-systemd");
+        }
+        if self.allows_net_admin && !self.is_trusted {
+            accept.push_str(" --allow-net-admin");
+        }
+        let text = text.replace(&Hint::Accept.to_string(), &accept);
         if !self.needs_flag {
-            return text.to_owned();
+            return text;
         }
         let folder = as_word(&self.folder().to_string_lossy());
         text.replace(&format!("{} ", Hint::Book), &format!("{} --book {folder} ", Hint::Book))
@@ -281,5 +294,21 @@ impl Project {
         }
         let written = self.limit.write(&self.root.join(path), text.as_bytes());
         written.with_context(|| format!("cannot write {path}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn suggested_accept_has_the_rights_of_this_run() {
+        let mut project = Project::of_pages(&[], Vec::new()).unwrap();
+        let advice = format!("{} p.md", Hint::Accept);
+        assert_eq!(project.hint(&advice), advice);
+
+        project.allows_systemd = true;
+        project.allows_net_admin = true;
+        assert!(project.hint(&advice).ends_with("accept --allow-systemd --allow-net-admin p.md"));
     }
 }

@@ -141,6 +141,8 @@ impl Answer {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Unit {
     pub(crate) name: String,
+    /// All names by which a command may mean it, as `bind9.service` means `named.service`.
+    pub(crate) names: Vec<String>,
     /// Differs for each start. Empty before the first one.
     pub(crate) invocation: String,
     /// How often systemd has restarted it by itself.
@@ -155,14 +157,17 @@ pub(crate) struct Unit {
 impl Unit {
     /// The properties that [`Self::parse`] reads.
     pub(crate) const PROPERTIES: &str =
-        "Id,InvocationID,NRestarts,ActiveState,SubState,Result,TriggeredBy";
+        "Id,Names,InvocationID,NRestarts,ActiveState,SubState,Result,TriggeredBy";
 
     /// Reads one paragraph of `systemctl show`.
     pub(crate) fn parse(lines: &[String]) -> Option<Unit> {
         let values = BTreeMap::from_iter(lines.iter().filter_map(|line| line.split_once('=')));
         let value = |key: &str| values.get(key).copied().unwrap_or_default();
+        let name = *values.get("Id")?;
+        let aliases = value("Names").split_whitespace().filter(|alias| *alias != name);
         Some(Unit {
-            name: (*values.get("Id")?).to_owned(),
+            name: name.to_owned(),
+            names: [name].into_iter().chain(aliases).map(str::to_owned).collect(),
             invocation: value("InvocationID").to_owned(),
             restarts: value("NRestarts").parse().unwrap_or(0),
             state: value("ActiveState").to_owned(),

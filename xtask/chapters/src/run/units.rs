@@ -43,7 +43,8 @@ impl Started {
 
 impl Units {
     fn are_disturbed_by(&self, block: &Block) -> bool {
-        let names = Vec::from_iter(self.started.iter().map(|it| it.unit.name.as_str()));
+        let names = self.started.iter().flat_map(|it| &it.unit.names);
+        let names = Vec::from_iter(names.map(String::as_str));
         !names.is_empty() && units::may_disturb(block, &names)
     }
 }
@@ -97,7 +98,9 @@ impl Runner<'_> {
             return;
         }
         let mut undecided = std::mem::take(&mut self.left.units.started);
-        undecided.retain(|it| !units::may_fail(self.chapter, it.block, &it.node, &it.unit.name));
+        undecided.retain(|Started { block, node, unit, .. }| {
+            !unit.names.iter().any(|name| units::may_fail(self.chapter, *block, node, name))
+        });
 
         let began = Instant::now();
         loop {

@@ -1,9 +1,11 @@
 //! Computes the edits that make a document show new output. Lines that still match stay.
 //!
 //! A block stays as it is if a later run is likely to contradict its new output. An unexpected exit
-//! code is never accepted. The author must add `exit=` to the block.
+//! code is never accepted. The author must add `exit=` to the block. After a failure, the later
+//! blocks stay too.
 
 mod corrections;
+pub(crate) mod failures;
 pub(crate) mod hidden;
 mod order;
 mod quote;
@@ -66,6 +68,16 @@ pub(crate) fn edited_blocks(chapter: &Chapter, observed: &Observed) -> Vec<usize
     edited
 }
 
+/// Makes each block after a failure keep its text.
+pub(crate) fn hold_consequences(chapter: &Chapter, observed: &mut Observed) {
+    let edited = edited_blocks(chapter, observed);
+    for (index, advice) in failures::followers(chapter, observed) {
+        if let Some(seen) = observed.seen.get_mut(&index).filter(|_| edited.contains(&index)) {
+            seen.unconfirmed = Some(advice);
+        }
+    }
+}
+
 /// Says why the output of a block must not be written into the chapter. `again` is its output in a
 /// second run.
 fn obstacle(chapter: &Chapter, block: &Block, seen: &Seen, again: Option<&Seen>) -> Option<String> {
@@ -111,7 +123,9 @@ fn check_wait(
     let reached = runs.iter().filter(|run| has_goal && compare::has_shown_output(block, run));
 
     match reached.count() {
-        0 if runs.iter().all(|run| run.has_waited_out) => Ok(()),
+        0 if runs.iter().all(|run| run.has_waited_out) => {
+            runs.iter().find_map(|run| failures::missed_goal(block, run)).map_or(Ok(()), Err)
+        }
         0 if has_goal => Err(format!(
             "the header's `timeout` was over before the block had waited {time}; raise it, or \
              {WRITE_GOAL}"
