@@ -48,6 +48,15 @@ pub(crate) fn margin(line: &str) -> (&str, &str) {
     line.split_at(MARGIN.find(line).map_or(0, |found| found.end()))
 }
 
+/// The columns that a margin takes.
+pub(crate) fn width(margin: &str) -> usize {
+    margin.chars().fold(0, |width, c| if c == '\t' { width / 4 * 4 + 4 } else { width + 1 })
+}
+
+pub(crate) fn indentation(line: &str) -> usize {
+    width(&line[..line.len() - line.trim_start().len()])
+}
+
 /// Removes the margin of a part from one of its further lines. `None` if its quotation has ended.
 fn inside<'l>(prefix: &str, line: &'l str) -> Option<&'l str> {
     prefix.chars().try_fold(line, |line, sign| match sign {
@@ -180,17 +189,36 @@ impl Part {
         part
     }
 
-    /// The code that starts at this line, if it is indented further than `outer`.
-    pub(crate) fn indented(lines: &[String], first: usize, outer: &str) -> Option<Part> {
-        let text = inside(outer, lines.get(first)?)?;
-        text.strip_prefix("    ").or(text.strip_prefix('\t'))?;
-        let prefix = lines[first].strip_suffix(text.trim_start())?;
+    /// The code that starts at this line, if it is indented further than `outer`. The content of
+    /// the list item or the box around it starts at `column`.
+    pub(crate) fn indented(
+        lines: &[String],
+        first: usize,
+        outer: &str,
+        column: usize,
+    ) -> Option<Part> {
+        let depth = |line: &str| inside(outer, line).map_or(0, indentation);
+        let is_blank = |line: &str| inside(outer, line).unwrap_or(line).trim().is_empty();
+        let first_depth = Some(depth(lines.get(first)?)).filter(|depth| *depth >= 4)?;
+
+        // The first line may be indented further than the others, as the title of a table is.
+        let needed = first_depth.min(column.saturating_sub(width(outer)) + 4);
+        let is_code = |line: &&String| depth(line) >= needed || margin(line).1.is_empty();
+        let code = Vec::from_iter(lines[first..].iter().take_while(is_code));
+        let with_text = code.iter().filter(|line| depth(line) >= needed && !is_blank(line));
+        let leftmost = with_text.min_by_key(|line| depth(line))?;
+        let prefix = leftmost.strip_suffix(inside(outer, leftmost)?.trim_start())?;
+
         let mut part = Part { is_closed: true, ..Part::new(first - 1, prefix, "```", "") };
-        let code = |line: &String| {
-            let is_empty = margin(line).1.is_empty();
-            line.strip_prefix(prefix).or(is_empty.then_some("")).map(str::to_owned)
-        };
-        part.frame.body = lines[first..].iter().map_while(code).collect();
+        for line in &code {
+            let text = match (line.strip_prefix(prefix), depth(line).checked_sub(depth(leftmost))) {
+                (Some(text), _) => text.to_owned(),
+                // One of the two lines is indented with a tab, and the other with spaces.
+                (None, Some(further)) => " ".repeat(further) + inside(outer, line)?.trim_start(),
+                (None, None) => String::new(),
+            };
+            part.frame.body.push(text);
+        }
         while part.frame.body.pop_if(|line| line.is_empty()).is_some() {}
         part.span.1 += part.frame.body.len();
         Some(part)
@@ -314,6 +342,17 @@ impl Part {
             || first.is_some_and(|line| client_prompt(line).is_some())
             || self.words().take(if is_tab { 8 } else { 2 }).any(is_shell)
             || (is_tab && self.frame.body.iter().any(|line| super::plain::is_fence(line)))
+    }
+
+    /// Whether the block names no language, and has the shape of SQL or of a command of `psql`.
+    pub(crate) fn is_bare_sql(&self) -> bool {
+        static SQL: LazyLock<Regex> = LazyLock::new(|| {
+            let verbs = "ALTER|CHANGE|CREATE|DELETE|DROP|FLUSH|GRANT|INSERT|REVOKE|SELECT|SET|SHOW|\
+                         START|STOP|UPDATE|USE";
+            Regex::new(&format!(r"(?s)^(?:(?:{verbs})\s.*;$|\\[a-z]+(?:\s|$))"))
+                .expect("a constant")
+        });
+        self.is_bare() && SQL.is_match(self.frame.body.join("\n").trim())
     }
 
     /// A transcript without the indentation that all its lines have. Any other block stays.

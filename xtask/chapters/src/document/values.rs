@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use regex::{Captures, Regex};
+use regex::{Captures, Match, Regex};
 use serde::Deserialize;
 
 /// `${node}`, `${address}` or `${NODE.address}` in a value.
@@ -133,12 +133,25 @@ pub(crate) fn replace(text: &str, pairs: &[(String, String)]) -> String {
     result
 }
 
-/// The words in `text` that a reader must replace, such as `<node1-ip>` or `YOUR_TOKEN`.
+/// The words in `text` that a reader must replace, such as `<node1-ip>`, `YOUR_TOKEN` or `db_ip`.
 pub(crate) fn placeholders(text: &str) -> impl Iterator<Item = &str> {
     static PLACEHOLDER: LazyLock<Regex> = LazyLock::new(|| {
-        Regex::new(r"<[A-Za-z](?:[\w .-]{0,40}\w)?>|\b(?i:your)_\w+").expect("a constant")
+        let address = r"(?<address>\b[A-Za-z]\w*(?i:_ip|_ip_addr|_ip_address)\b)";
+        Regex::new(&format!(r"<[A-Za-z](?:[\w .-]{{0,40}}\w)?>|\b(?i:your)_\w+|{address}"))
+            .expect("a constant")
     });
-    let found = PLACEHOLDER.find_iter(text).filter(|it| !text[..it.start()].ends_with('<'));
+    // Variables, flags and settings have such names too.
+    let is_name = move |word: Match<'_>| {
+        text[..word.start()].ends_with(['$', '{', '-', '.'])
+            || text[..word.start()].ends_with("{{ ")
+            || text[word.end()..].trim_start_matches([' ', '"']).starts_with('=')
+            || text[word.end()..].trim_start_matches('"').starts_with(": ")
+    };
+    let found = PLACEHOLDER
+        .captures_iter(text)
+        .filter(move |found| !found.name("address").is_some_and(is_name))
+        .filter_map(|found| found.get(0))
+        .filter(|it| !text[..it.start()].ends_with('<'));
     let is_tag =
         |word: &&str| text.contains(&format!("</{}", word[1..].split(' ').next().unwrap_or("")));
     found.map(|it| it.as_str()).filter(move |word| !is_tag(word))

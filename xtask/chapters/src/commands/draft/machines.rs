@@ -212,7 +212,8 @@ fn target(text: &str, is_known: &dyn Fn(&str) -> bool) -> Option<Target> {
     let mut names = Vec::new();
     for word in words.iter().skip_while(|word| **word == "both") {
         let is_new_role = has(ROLES, word) && (names.is_empty() || *word != "server");
-        if is_known(word) && *word != "server" || stem(word).is_some() || is_new_role {
+        let is_name = stem(word).is_some() || ends_with_role(word);
+        if is_known(word) && *word != "server" || is_name || is_new_role {
             names.push((*word).to_owned());
         } else if has(OTHER_THINGS, word) && names.len() == 1 {
             return None;
@@ -241,6 +242,12 @@ fn target(text: &str, is_known: &dyn Fn(&str) -> bool) -> Option<Target> {
     }
     let position = ORDINALS.iter().position(|ordinal| *ordinal == first);
     Some(position.map_or(Target::Unclear, |at| Target::Named(vec![format!("node{}", at + 1)])))
+}
+
+/// Whether a word is a name like `db-replica`. A `name-server` or a `non-leader` is only a kind.
+fn ends_with_role(word: &str) -> bool {
+    let Some((start, role)) = word.rsplit_once('-') else { return false };
+    has(ROLES, role) && !has("server client", role) && !has("non read", start)
 }
 
 fn is_any_machine(word: &str) -> bool {

@@ -65,10 +65,12 @@ impl Proposal {
         Proposal::default().asking(text, choices)
     }
 
-    /// Adds a question, unless there is one.
+    /// Adds a question, unless one holds the block already.
     fn asking(mut self, text: &str, choices: Vec<String>) -> Proposal {
-        let text = text.to_owned();
-        self.question.get_or_insert(OpenQuestion { text, choices, holds_block: true });
+        if !self.is_held() {
+            self.question =
+                Some(OpenQuestion { text: text.to_owned(), choices, holds_block: true });
+        }
         self
     }
 
@@ -79,7 +81,7 @@ impl Proposal {
         self
     }
 
-    fn is_held(&self) -> bool {
+    pub(super) fn is_held(&self) -> bool {
         self.question.as_ref().is_some_and(|question| question.holds_block)
     }
 
@@ -104,10 +106,11 @@ impl Proposal {
         self
     }
 
-    /// Takes the place of a proposal that a check rejects for the reason `why`.
-    pub(super) fn after_rejection(code: &Code, why: &str) -> Proposal {
+    /// Takes the place of a proposal that a check rejects for the reason `why`. `was_held` says
+    /// that even a `skip` is rejected.
+    pub(super) fn after_rejection(code: &Code, why: &str, was_held: bool) -> Proposal {
         let choices = vec!["run node=NAME".to_owned(), SKIP.to_owned()];
-        if code.runs_unmarked() {
+        if code.runs_unmarked() || !was_held {
             Proposal::ask(why, choices).stopping(code, why)
         } else {
             Proposal::default().suggesting(why, choices)
@@ -176,6 +179,7 @@ pub(super) fn of(page: &Page<'_>, machines: &Machines, site: &Site) -> Vec<Propo
             author.propose(code, page.codes[..index].last(), lacks_output)
         };
 
+        let proposal = author.with_placeholders(code, proposal);
         let proposal = if code.has_mark { proposal } else { author.with_variables(code, proposal) };
 
         // No later block can continue the session of a client that does not start.
@@ -288,6 +292,7 @@ impl Author<'_> {
                 let reason = why.split(';').next().unwrap_or(why);
                 Proposal::ask(why, vec![SKIP.to_owned()]).stopping(code, reason)
             }
+            None if code.part.is_bare_sql() => self.query(code),
             None if FOR_CLIENTS.contains(&code.part.stated_language().as_str()) => self.query(code),
             None if code.part.is_container() => Proposal::default(),
             None => {
@@ -332,12 +337,7 @@ impl Author<'_> {
         }
         choices.extend(may_be_output.then(|| "output".to_owned()));
         choices.push(SKIP.to_owned());
-        let text = "what should a check do with this block?";
-        if destination.paths.is_empty() {
-            // Nothing says that this is a step. It may be a log or a diagram.
-            return Proposal::default().suggesting(text, choices);
-        }
-        Proposal::ask(text, choices)
+        Proposal::ask("what should a check do with this block?", choices)
     }
 
     /// For a block of SQL or for Redis.
@@ -346,7 +346,7 @@ impl Author<'_> {
         let is_postgres = text.contains("postgres") || text.contains("psql");
         let is_mysql = text.contains("mysql") || text.contains("mariadb");
         let client = match code.part.stated_language().as_str() {
-            _ if has_client_prompt(code) => None,
+            _ if has_client_prompt(code) || code.part.is_bare() => None,
             "redis" => Some("into='redis-cli -e'"),
             "psql" | "pgsql" => Some(POSTGRES),
             "mysql" => Some(MYSQL),
@@ -440,20 +440,32 @@ impl Author<'_> {
         unplaced("run")
     }
 
-    /// Asks for what the commands of a block lack.
-    fn with_doubts(&self, code: &Code, steps: &[Step], mut proposal: Proposal) -> Proposal {
+    /// Holds a block that would send a placeholder without a value to a node.
+    fn with_placeholders(&self, code: &Code, mut proposal: Proposal) -> Proposal {
+        let mark = proposal.mark.as_deref().unwrap_or_default();
+        let mut texts = Vec::new();
+        if mark.starts_with("file") || client_in(mark).is_some() {
+            texts.push(code.part.frame.body.join("\n"));
+        } else if proposal.runs(code) {
+            texts.extend(code.all_steps().iter().map(|step| step.command.clone()));
+        }
+
         let header = self.page.header.as_ref().unwrap_or(&self.page.defaults);
-        for command in steps.iter().map(|step| step.command.as_str()) {
+        for text in &texts {
             let has_value = |name: &&str| {
                 header.values.has(name)
                     || (self.page.header.is_none() && header::value(name, self.machines).is_some())
             };
-            if let Some(name) = placeholders(command).find(|name| !has_value(name)) {
+            if let Some(name) = placeholders(text).find(|name| !has_value(name)) {
                 let key = format!("in the header: values = {{ \"{name}\" = \"...\" }}");
                 proposal = proposal.asking(&format!("what is {name}?"), vec![key, SKIP.to_owned()]);
             }
         }
+        proposal
+    }
 
+    /// Asks for what the commands of a block lack.
+    fn with_doubts(&self, code: &Code, steps: &[Step], mut proposal: Proposal) -> Proposal {
         let named = steps.iter().flat_map(|step| self.machines.unknown_addresses(&step.command));
         let addresses = Vec::from_iter(BTreeSet::from_iter(named));
         if !addresses.is_empty() {

@@ -163,14 +163,16 @@ impl Draft<'_> {
 
             let ends = self.new_spans(site);
             let known = withdrawn.len();
+            let held = Vec::from_iter(self.proposals.iter().map(Proposal::is_held));
             for problem in problems.iter().filter(|problem| *problem.at.file == *self.path) {
                 let line = problem.at.line - 1;
                 let index = ends.iter().position(|(_, last)| line <= *last);
                 if let Some(index) = index.filter(|index| !self.page.codes[*index].has_mark)
-                    && withdrawn.insert(index)
+                    && withdrawn.insert((index, held[index]))
                 {
                     let code = &self.page.codes[index];
-                    self.proposals[index] = Proposal::after_rejection(code, &problem.message);
+                    self.proposals[index] =
+                        Proposal::after_rejection(code, &problem.message, held[index]);
                 }
             }
             if withdrawn.len() == known {

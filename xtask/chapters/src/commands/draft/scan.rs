@@ -134,7 +134,7 @@ pub(super) fn page<'s>(source: &'s Source, own: &OwnPrograms, shared: &toml::Tab
     let (mut heading, mut prose, mut has_mark) = (None, String::new(), false);
     let mut line = page.start;
     while line < lines.len() {
-        if let Some(part) = Part::fence(lines, line).or_else(|| indented(lines, line, own)) {
+        if let Some(part) = Part::fence(lines, line).or_else(|| indented(source, line, own)) {
             let first_line = line;
             line = part.span.1;
             let prompt = own_prompt(&part);
@@ -178,7 +178,7 @@ pub(super) fn page<'s>(source: &'s Source, own: &OwnPrograms, shared: &toml::Tab
         } else if let Some(other) = comments::indented_code(lines, line)
             && !other.frame.body.iter().any(|text| crate::document::plain::is_fence(text))
         {
-            // A log or a listing is no sentence.
+            // Such text is no sentence that leads to a block.
             line = other.span.1;
         } else {
             prose.extend([margin(&lines[line]).1, "\n"]);
@@ -202,14 +202,20 @@ fn header(keys: &str, source: &Source, shared: &toml::Table) -> Header {
     header.unwrap_or_else(|_| idle(Language::Two))
 }
 
-/// The indented commands that start at this line, after an empty one.
-fn indented(lines: &[String], line: usize, own: &OwnPrograms) -> Option<Part> {
+/// The indented code that starts at this line, after an empty one.
+fn indented(source: &Source, line: usize, own: &OwnPrograms) -> Option<Part> {
+    let lines = &source.lines;
     let code = comments::indented_code(lines, line)?;
     let text = lines[line].trim_start();
     let has_commands = markup::starts_commands(&lines[line])
         || own.are_called_by(text)
         || markup::client_prompt(text).is_some();
-    has_commands.then_some(code)
+
+    // MDX indents the text of its components, and an unknown sort of tab may hold fences.
+    let may_be_text = source.at(line).file.ends_with(".mdx")
+        || Part::comment(lines, line).is_some_and(|(_, is_alone)| is_alone)
+        || code.frame.body.iter().any(|text| crate::document::plain::is_fence(text));
+    (has_commands || !may_be_text).then_some(code)
 }
 
 /// The prompt of a block, if the checker does not know it.

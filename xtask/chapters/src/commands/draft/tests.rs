@@ -61,7 +61,8 @@ fn draft_follows_prompts_comments_and_instructions() {
         ),
         (
             "```|up: [mq@node2,mq@node1] 2001:db8::1|```|```sh|# on mq2|a|```|```sh|# on mq1|b|```",
-            r#"nodes = ["mq1", "mq2"], strict = true; run split; run split;"#,
+            r#"nodes = ["mq1", "mq2"], strict = true;
+            skip reason="what should a check do with this block?"; run split; run split;"#,
         ),
         (
             "```sh|# on web|a|# on db|b|# on error|c|```",
@@ -137,9 +138,10 @@ fn configuration_never_runs_as_a_command() {
         "listen 80;",
         "ls -a|Total: 4",
     ] {
-        assert_eq!(marks_for_one_node(&format!("```|{body}|```")), "", "{body}");
-        let marks = marks_for_one_node(&format!("```bash|{body}|```"));
-        assert_eq!(marks, "skip reason=\"it has lines that are no commands\";", "{body}");
+        for language in ["", "bash"] {
+            let marks = marks_for_one_node(&format!("```{language}|{body}|```"));
+            assert_eq!(marks, "skip reason=\"what should a check do with this block?\";", "{body}");
+        }
     }
     let marks = marks_for_one_node("It needs these lines:|```bash|bind 0.0.0.0|```");
     assert!(marks.starts_with("skip"), "{marks}");
@@ -196,6 +198,28 @@ fn open_question_keeps_its_block_from_running() {
             marks::read("p.md", &drafted("p.md", &text.replace('|', "\n")), &no_file).unwrap();
         assert_eq!(page.blocks.iter().filter(|block| !block.action.is_idle()).count(), 2, "{text}");
     }
+}
+
+#[test]
+fn every_block_gets_a_mark_or_its_question() {
+    for (text, question) in [
+        ("Create it:||    CREATE DATABASE shop;", "which client gets this block?"),
+        ("Connect:||    \\c shop", "which client gets this block?"),
+        ("It has:||    ...|    port = 1", "what should a check do with this block?"),
+        ("Add a record:|```|@ IN A 10.0.0.1|```", "what should a check do with this block?"),
+        ("Allow it:||    sudo ufw allow from db_private_ip_address", "what is db_private_ip_"),
+        ("Add to `/etc/a`:|```|peer PEER_IP|```", "what is PEER_IP? (file to=/etc/a append)"),
+    ] {
+        let marks = marks_for_one_node(text);
+        assert!(marks.starts_with(&format!("skip reason=\"{question}")), "{text}: {marks}");
+    }
+    assert_eq!(marks_for_one_node("```sh|MY_IP=a|shop --bind_ip $MY_IP '{{ my_ip }}'|```"), "");
+}
+
+#[test]
+fn name_that_ends_with_a_role_is_a_node() {
+    let added = comments("On **db-master**, run:|```sh|a|```|On **db-replica**, run:|```sh|b|```");
+    assert!(added.ends_with("run node=db-master; run node=db-replica;"), "{added}");
 }
 
 #[test]

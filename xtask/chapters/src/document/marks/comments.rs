@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 
 use regex::Regex;
 
-use crate::document::markup::{Part, margin};
+use crate::document::markup::{Part, indentation, margin, width};
 use crate::document::{Edit, Layout, Source};
 
 /// These would close a comment, or make a site generator act inside it.
@@ -38,14 +38,6 @@ fn is_empty(line: &str) -> bool {
     line.trim_matches([' ', '\t', '>']).is_empty()
 }
 
-fn width(margin: &str) -> usize {
-    margin.chars().fold(0, |width, c| if c == '\t' { width / 4 * 4 + 4 } else { width + 1 })
-}
-
-fn indentation(line: &str) -> usize {
-    width(&line[..line.len() - line.trim_start().len()])
-}
-
 /// Whether a line opens a tab, an admonition or a footnote, whose content is indented.
 fn opens_box(line: &str) -> bool {
     static BOX: LazyLock<Regex> = LazyLock::new(|| {
@@ -62,7 +54,7 @@ fn continues_item(lines: &[String], line: usize) -> bool {
 }
 
 /// The column at which the content of the list item or the box around a line starts.
-fn content_column(lines: &[String], line: usize) -> usize {
+pub(super) fn content_column(lines: &[String], line: usize) -> usize {
     container(lines, line).end
 }
 
@@ -99,7 +91,7 @@ pub(crate) fn indented_code(lines: &[String], line: usize) -> Option<Part> {
     if indentation(&lines[line]) < column || above.is_some_and(|it| indentation(it) >= column) {
         return None;
     }
-    Part::indented(lines, line, "")
+    Part::indented(lines, line, "", content_column(lines, line))
 }
 
 /// What stands before a comment for the code that starts at this line.

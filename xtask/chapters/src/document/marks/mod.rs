@@ -88,7 +88,8 @@ pub(crate) fn read(path: &str, text: &str, read: Read<'_>) -> Result<Chapter, Ve
     }
     let Page { header, mut blocks, mut skipped, other_code, mut problems, .. } = page;
     let own = OwnPrograms::of(&header, &blocks);
-    for (line, code) in other_code.iter().filter(|(_, code)| own.are_called_in(code)) {
+    let is_step = |code: &Part| own.are_called_in(code) || code.is_bare_sql();
+    for (line, code) in other_code.iter().filter(|(_, code)| is_step(code)) {
         skipped.push(Skipped { at: source.at(*line), ..code.skipped(&source, NO_SHELL_BLOCK) });
     }
     skipped.sort_by(|a, b| a.at.cmp(&b.at));
@@ -443,7 +444,9 @@ impl Page<'_> {
         }
         let next = (*last + 1..lines.len()).find(|next| !margin(&lines[*next]).1.is_empty());
         let code = next.and_then(|next| {
-            Part::fence(lines, next).or_else(|| Part::indented(lines, next, &comment.frame.prefix))
+            let column = comments::content_column(lines, next);
+            Part::fence(lines, next)
+                .or_else(|| Part::indented(lines, next, &comment.frame.prefix, column))
         });
         let text = format!("the mark `{name}` has no block; only empty lines may stand between");
         let code = code.ok_or_else(|| one(&at, text))?;

@@ -167,6 +167,25 @@ fn each_mistake_has_its_line() {
 }
 
 #[test]
+fn indented_block_keeps_lines_with_less_indentation() {
+    for (body, expected) in [
+        ("@skip reason=a@||     a|    b||text", " a|b"),
+        ("@skip reason=a@||        a|          b", "a|  b"),
+        ("@skip reason=a@||\ta|    b", "a|b"),
+        ("> @skip reason=a@|>|>      a|>     b|> text", " a|b"),
+        ("1. A||   @skip reason=a@||        a|       b||    text", " a|b"),
+    ] {
+        assert_eq!(page("", body).unwrap().blocks[0].frame.body.join("|"), expected, "{body}");
+    }
+}
+
+#[test]
+fn statements_without_a_language_count_as_not_run() {
+    let body = "|    CREATE TABLE a|    (b TEXT);||Or:|```|\\c shop|```|```|CREATE TABLE|```";
+    assert_eq!(page("", body).unwrap().skipped.len(), 2);
+}
+
+#[test]
 fn block_that_calls_an_own_program_is_counted() {
     let header = "packages = ['shop-cli', 'out/till_1.0_all.deb'], programs = ['bin/tea']";
     for (body, count) in [
