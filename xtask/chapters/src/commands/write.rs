@@ -234,6 +234,7 @@ impl Author<'_> {
             if !verdict.drifts.is_empty() {
                 unfinished = observed.seen.pop_last().map(|(at, _)| at);
             }
+            accept::hold_consequences(&text.0.chapter, &mut observed);
             if !self.accept(text, observed)? {
                 // The author has saved again meanwhile. That save is handled next.
                 return Ok(());
@@ -268,17 +269,25 @@ impl Author<'_> {
 
         let own = self.ready.take().filter(|ready| ready.chapter.name == chapter.name);
         let kept = own.and_then(|ready| Some((ready.continues_at(chapter, files)?, ready)));
+        let repeats_blocks = kept.as_ref().is_some_and(|(first, ready)| *first < ready.left.len());
+        // Nodes on which an edit cannot be undone are replaced.
+        let kept = kept.and_then(|(first, mut ready)| {
+            run::go_back(&ready.cluster, &mut ready.left, first).ok().map(|()| (first, ready))
+        });
+        let has_leftovers = repeats_blocks && kept.is_some();
         let (first, mut ready) = match kept {
             Some(kept) => kept,
             None => (0, self.prepare(text, 0)?),
         };
-        run::go_back(&ready.cluster, &mut ready.left, first);
         let (_, verdict) =
             self.run(chapter, &mut ready, first..chapter.blocks.len(), &BTreeSet::new())?;
         let failed = verdict.drifts.iter().filter_map(|drift| {
             chapter.blocks.iter().position(|it| drift.label == format!("block {}", it.label()))
         });
         ready.passed = failed.min().unwrap_or(ready.left.len());
+        if has_leftovers && !verdict.drifts.is_empty() {
+            eprintln!("note: these nodes keep what earlier runs did; restart `write` for new ones");
+        }
         let result = if verdict.drifts.is_empty() { "passes" } else { "fails" };
         let seconds = start.elapsed().as_secs_f64();
         eprintln!("{}  {result} after {seconds:.1} s; ready for the next edit", chapter.name);

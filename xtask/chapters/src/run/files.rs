@@ -3,7 +3,7 @@
 use anyhow::{Context as _, anyhow, ensure};
 use regex::Regex;
 
-use super::Runner;
+use super::{Cluster, Runner};
 use crate::document::block::Saving;
 use crate::document::marks::includes;
 use crate::document::{Block, Shown, sum};
@@ -14,11 +14,44 @@ const MOUNTED: [&str; 3] = ["/etc/hosts", "/etc/hostname", "/etc/resolv.conf"];
 /// Holds the new text of a file that is written in place.
 const NEW_TEXT: &str = "/tmp/.quorate-book-file";
 
+/// In a part of a file, such a line stands for the lines that the page leaves out.
+const GAPS: [&str; 4] = ["...", "…", ". . .", "[...]"];
+
+/// A file as it was before a block changed a part of it. The block would give another result if it
+/// ran again on its own result.
+#[derive(Clone)]
+pub(super) struct EditedFile {
+    /// The position of that block.
+    pub(super) block: usize,
+    node: String,
+    path: String,
+    /// `None` if there was no such file.
+    lines: Option<Vec<String>>,
+}
+
+impl EditedFile {
+    /// Undoes the edit.
+    pub(super) fn restore(&self, cluster: &dyn Cluster) -> anyhow::Result<()> {
+        let file = lab::quoted(&self.path);
+        let mut command = format!("rm -f {file}");
+        if let Some(lines) = &self.lines {
+            let text = String::from_iter(lines.iter().flat_map(|line| [line, "\n"]));
+            cluster.upload(&self.node, NEW_TEXT, text.as_bytes())?;
+            command = format!("cat {NEW_TEXT} >{file} && rm {NEW_TEXT}");
+        }
+        let output = cluster.exec(&self.node, &command, lab::STEP_LIMIT)?;
+        ensure!(output.exit == 0, "cannot restore {}: {}", self.path, output.lines.join(" "));
+        Ok(())
+    }
+}
+
 impl Runner<'_> {
-    pub(super) fn file(&self, block: &Block, shown: &Shown) -> anyhow::Result<()> {
+    pub(super) fn file(&mut self, block: &Block, shown: &Shown) -> anyhow::Result<()> {
         let is_inline = shown.is_inline;
+        let is_gap = |line: &&String| shown.saving != Saving::Whole && GAPS.contains(&line.trim());
+        let lines = block.frame.body.iter().filter(|line| !is_gap(line));
         let bytes = match is_inline {
-            true => block.frame.body.iter().flat_map(|line| line.bytes().chain(*b"\n")).collect(),
+            true => lines.flat_map(|line| line.bytes().chain(*b"\n")).collect(),
             false => (self.run.read)(&shown.path)
                 .map_err(|error| anyhow!("cannot read {}: {error}", shown.path))?,
         };
@@ -33,7 +66,8 @@ impl Runner<'_> {
             let to = &self.filled(&self.with_values(to, &node)?);
             if let Some(text) = text {
                 let text = self.cluster.localise(&self.with_values(text, &node)?);
-                self.save(&node, to, shown, &if is_inline { self.filled(&text) } else { text })?;
+                let text = if is_inline { self.filled(&text) } else { text };
+                self.save(&node, to, shown, &text)?;
             } else {
                 self.upload(&node, to, shown, &bytes)?;
             }
@@ -50,17 +84,29 @@ impl Runner<'_> {
         Ok(())
     }
 
-    fn save(&self, node: &str, to: &str, shown: &Shown, text: &str) -> anyhow::Result<()> {
+    fn save(&mut self, node: &str, to: &str, shown: &Shown, text: &str) -> anyhow::Result<()> {
         if shown.saving == Saving::Whole && !MOUNTED.contains(&to) {
             return self.upload(node, to, shown, text.as_bytes());
         }
         let file = lab::quoted(to);
         let old = match shown.saving {
-            Saving::Whole | Saving::Append => Vec::new(),
+            Saving::Whole => None,
+            // This may create the file.
+            Saving::Append => self.ask(node, &format!("cat {file}")).ok(),
             Saving::ReplaceMatch(_) | Saving::ReplaceSettings => {
-                self.ask(node, &format!("cat {file}"))?
+                Some(self.ask(node, &format!("cat {file}"))?)
             }
         };
+        if shown.saving != Saving::Whole {
+            self.left.edited_files.push(EditedFile {
+                block: self.index,
+                node: node.to_owned(),
+                path: to.to_owned(),
+                lines: old.clone(),
+            });
+        }
+
+        let old = old.unwrap_or_default();
         let (new, write) = match &shown.saving {
             Saving::Whole => (text.to_owned(), format!("cat {NEW_TEXT} >{file}")),
             Saving::Append => (

@@ -84,6 +84,8 @@ pub(crate) struct Left {
     jobs: Vec<survival::Job>,
     daemons: daemons::Daemons,
     units: units::Units,
+    /// What `append` and `replace` have changed, in their order.
+    edited_files: Vec<files::EditedFile>,
     /// How many output lines of each background command have been shown.
     shown: BTreeMap<String, usize>,
     /// The values that `capture=` has extracted from command output, by name. Later commands refer
@@ -116,9 +118,13 @@ impl Left {
 }
 
 /// Lets the next run continue at the block `first`, on the same nodes. Ends the servers that the
-/// later blocks have started. Their files stay.
-pub(crate) fn go_back(cluster: &dyn Cluster, left: &mut Vec<Left>, first: usize) {
-    let Some(mut last) = left.drain(first.min(left.len())..).next_back() else { return };
+/// later blocks have started, and undoes their `append` and `replace`. All other changes stay.
+pub(crate) fn go_back(
+    cluster: &dyn Cluster,
+    left: &mut Vec<Left>,
+    first: usize,
+) -> anyhow::Result<()> {
+    let Some(mut last) = left.drain(first.min(left.len())..).next_back() else { return Ok(()) };
     last.end_servers(cluster, &(first..usize::MAX));
     last.clients.iter().for_each(dialogue::OpenClient::kill);
     if let Some(kept) = left.last_mut() {
@@ -127,6 +133,9 @@ pub(crate) fn go_back(cluster: &dyn Cluster, left: &mut Vec<Left>, first: usize)
         last.shells.retain(|seat, _| last.jobs.iter().any(|job| job.seat == *seat));
         (kept.shells, kept.background, kept.jobs) = (last.shells, last.background, last.jobs);
     }
+
+    let mut undone = last.edited_files.iter().rev().filter(|file| file.block >= first);
+    undone.try_for_each(|file| file.restore(cluster))
 }
 
 /// Runs a chapter from its first block.

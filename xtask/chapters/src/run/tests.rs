@@ -532,6 +532,7 @@ fn provenance_page_shows_the_last_full_run() {
         digests: one("etcd", "aa11"),
         not_run: one("book/src/a.md:9", "needs <two> machines"),
         chapters: BTreeMap::from([("backup".to_owned(), 7.25)]),
+        image: "debian-13".into(),
         faults: vec!["partition by routes".into()],
         ..Stamp::default()
     };
@@ -568,4 +569,43 @@ fn first_bless_captures_from_unexpected_output() {
     // error even in a run that never stops, as that of `accept`.
     let trouble = observed.seen[&2].trouble.as_deref();
     assert_eq!(trouble, Some("the output has no match for `capture=NONE`"));
+}
+
+/// A page whose only block saves this text in `/a`.
+fn saving_page(how: &str, text: &str) -> Chapter {
+    let text = format!("<!-- quorate: -->\n<!-- quorate: file to=/a {how} -->\n```\n{text}```\n");
+    crate::document::marks::read("p.md", &text, &|_| Err(io::ErrorKind::NotFound.into())).unwrap()
+}
+
+/// The text of the last upload.
+fn last_upload(cluster: &Fake) -> String {
+    let noted = cluster.noted.lock().unwrap();
+    let uploads = noted.iter().filter_map(|text| text.strip_prefix("h1: /")?.split_once(" = "));
+    uploads.map(|(_, text)| text.to_owned()).next_back().unwrap()
+}
+
+#[test]
+fn dots_in_a_part_of_a_file_are_not_saved() {
+    for (how, expected) in [
+        ("append", "a = 1\n"),
+        ("replace", "a = 1\n"),
+        ("replace='^a'", "a = 1\n"),
+        ("", "...\na = 1\n  ...\n"),
+    ] {
+        let cluster = Fake::default().on("cat '/a'", &[(0, "a = 0")]);
+        run(&saving_page(how, "...\na = 1\n  ...\n"), &cluster);
+        assert_eq!(last_upload(&cluster), expected, "{how}");
+    }
+}
+
+#[test]
+fn going_back_undoes_the_edit_of_a_file() {
+    for how in ["append", "replace"] {
+        let cluster = Fake::default().on("cat '/a'", &[(0, "a = 0")]);
+        let mut left = Vec::new();
+        let page = saving_page(how, "a = 1\n");
+        super::resume(&page, &cluster, &run_of(&PARSED_RULES, &|_| {}), &mut left);
+        super::go_back(&cluster, &mut left, 0).unwrap();
+        assert_eq!(last_upload(&cluster), "a = 0\n", "{how}");
+    }
 }
