@@ -246,7 +246,7 @@ impl<'a> TurnRules<'a> {
 
     fn unhealthy_host_first(&self, tracked: &'a TrackedService) -> Option<TurnWait> {
         let peers = self.peers(tracked)?;
-        if self.host.locker?.stored().is_some_and(|claim| claim.locks.contains(peers.lock)) {
+        if self.host.has_lock(peers.lock) {
             return None;
         }
         let is_early = tracked.wants_since.is_some_and(|since| self.now < since + HEAD_START);
@@ -377,8 +377,7 @@ impl<'a> LockPeers<'a> {
             // A host that is unhealthy after its turn waits for this one to return, and says more
             // only then. While a third host is healthy, no probe fails for the whole cluster.
             let awaits_this_host = || {
-                let own = self.table.held.get(self.host.name);
-                own.is_some_and(|own| own.locks.contains(self.lock))
+                self.host.has_lock(self.lock)
                     && is_corrected
                     && tracked.needs_fix(self.host)
                     && self.services().all(|(_, other)| !other.is_healthy)

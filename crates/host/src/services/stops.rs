@@ -210,6 +210,16 @@ impl TrackedService {
         effect
     }
 
+    /// While another host has the lock instead of this one, a failing probe may be about that host.
+    pub(super) fn follow_other_holders(&mut self, host: HostView<'_>) {
+        let (Some(lock), Some(turn)) = (&self.service.lock, &mut self.record.turn) else { return };
+        let Some(peers) = LockPeers::of(lock, host) else { return };
+        if !turn.may_be_intact && !host.has_lock(lock) && peers.is_lock_taken() {
+            turn.may_be_intact = true;
+            self.is_revised = true;
+        }
+    }
+
     /// The change has broken the host after all, as if its turn had failed.
     pub(super) fn fail_late(&mut self) -> TurnEffect {
         let is_outdated = self.is_outdated();

@@ -595,6 +595,7 @@ impl TrackedService {
     ) -> Option<TurnEffect> {
         self.note_change(host);
         self.follow_runs(host);
+        self.follow_other_holders(host);
         self.forget_old_failures(host);
         if self.record.owes_restart && !std::mem::replace(&mut self.is_restart_requested, true) {
             // A migration may be half done, and a restart may be what ends the agent each time.
@@ -825,7 +826,7 @@ impl TrackedService {
     pub(super) fn report(&self, host: HostView<'_>) -> Option<ServiceReport> {
         let lock = self.service.lock.clone()?;
         let mut report = ServiceReport {
-            is_held: host.locker?.stored().is_some_and(|claim| claim.locks.contains(&lock)),
+            is_held: host.has_lock(&lock),
             lock,
             has_failed: self.has_failed_turn(),
             serves: self.is_healthy(host),

@@ -91,6 +91,11 @@ impl HostView<'_> {
         others.filter(|name| *name != self.name).filter(is_offline).cloned().collect()
     }
 
+    /// Whether the store lists this host as a holder, for a turn or because it is out.
+    pub(super) fn has_lock(&self, lock: &str) -> bool {
+        self.locker.and_then(Locker::stored).is_some_and(|claim| claim.locks.contains(lock))
+    }
+
     /// Whether another host holds this lock for a turn that will end by itself.
     pub(super) fn runs_turn(&self, other: &HostName, lock: &str) -> bool {
         let Some(table) = self.locker.and_then(Locker::table) else { return false };

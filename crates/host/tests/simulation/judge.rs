@@ -288,9 +288,10 @@ impl Judge {
                     // A probe of the whole cluster cannot tell which of the changed members has
                     // failed late, so each of them gets its fix. No probe notices that at once.
                     let is_hidden = |other: &Machine| {
-                        (self.has_late_failure && (is_suspect || self.is_overridden))
-                            || (other.has_failed_late(cluster)
-                                && self.is_unseen_failure(&other.name, name))
+                        (self.has_late_failure || other.has_failed_late(cluster))
+                            && (is_suspect
+                                || self.is_overridden
+                                || self.is_unseen_failure(&other.name, name))
                     };
                     let is_down =
                         |other: &&Machine| !other.works("app", cluster) && !other.is_released;
