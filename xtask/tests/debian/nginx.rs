@@ -1,5 +1,5 @@
-//! Checks each row of the table in the book's page "Health checks and safe restarts", with nginx
-//! backends behind haproxy.
+//! Checks the book's page "Health checks and safe restarts" with nginx backends: each row of its
+//! table, and bad releases under load. Their balancer, haproxy, has no checks and no retries.
 
 use std::collections::BTreeMap;
 
@@ -17,6 +17,7 @@ const WEB: &str = r#"resources:
       server {
         listen 8080;
         if (!-f /srv/pages/index) { return 500; }
+        if (-f /run/crashed-{{ release }}) { return 500; }
         location / { return {{ status }} "{{ me.host }} {{ release }}\n"; }
         location /health { return {{ status }}; }
         location /database { include /etc/shop-database.conf; }
@@ -78,6 +79,25 @@ for version in 1 2 3; do
 done
 apt-get -qq update
 "#;
+
+/// Breaks each release whose name starts with `late`, five seconds after nginx has loaded it.
+const SABOTEUR: &str = r#"while sleep 0.2; do
+    release=$(wget --tries 1 -qO- 127.0.0.1:8080 | grep -o 'late.*') || continue
+    sleep 5
+    touch "/run/crashed-$release"
+done"#;
+
+/// Stands in for a database that nginx can ask.
+const DATABASE_SERVER: &str = r#"use IO::Socket::INET;
+my $server = IO::Socket::INET->new(LocalPort => 5432, Listen => 64, ReuseAddr => 1) or die $@;
+while (my $client = $server->accept) {
+    while (<$client>) { last if /^\r?$/ }
+    print $client "HTTP/1.0 200 OK\r\n\r\nrows\n";
+}"#;
+
+/// Asks the balancer all the time, and records each answer.
+const CLIENT: &str =
+    "while sleep 0.02; do wget --tries 1 -qO- 127.0.0.1 || echo LOST; done >>/root/answers";
 
 struct Farm {
     nodes: Nodes,
@@ -157,6 +177,129 @@ impl Farm {
         assert!(output.contains("  stored"), "{settings}: {output}");
         output.contains("  rolled back")
     }
+}
+
+/// Three backends under load, h2 to h4. h1 and h5 can be their database.
+struct BusyFarm(Farm);
+
+impl BusyFarm {
+    fn open(settings: &str) -> BusyFarm {
+        let farm = BusyFarm(Farm::open("5", &format!("web=h2,h3,h4 {settings}")));
+        farm.start_unit("--all", "saboteur", ["sh", "-c", SABOTEUR]);
+        farm.start_unit("--all", "database", ["perl", "-e", DATABASE_SERVER]);
+        farm.start_unit("h1", "client", ["sh", "-c", CLIENT]);
+        farm.await_answers(&["h2", "h3", "h4"], "1");
+        farm
+    }
+
+    fn start_unit(&self, hosts: &str, name: &str, command: [&str; 3]) {
+        let start = ["systemd-run", "--expand-environment=no", "-E", "PATH", "--unit", name];
+        self.0.nodes.cluster(&[&["exec", hosts, "--"], &start[..], &command].concat());
+    }
+
+    fn on(&self, host: &str, script: &str) {
+        self.0.nodes.cluster(&["exec", host, "--timeout", "120s", "--", "sh", "-ec", script]);
+    }
+
+    /// Waits until the client's last answers come from exactly these hosts, with this release.
+    #[track_caller]
+    fn await_answers(&self, hosts: &[&str], release: &str) {
+        let wanted = Vec::from_iter(hosts.iter().map(|host| format!("{host} {release}"))).join(" ");
+        let answers = "tail -n 30 /root/answers | sort -u | xargs";
+        self.0.nodes.until(&format!("seen=$({answers}); echo $seen; [ \"$seen\" = '{wanted}' ]"));
+    }
+
+    /// Deploys a bad release, and returns the backends that it has reached.
+    #[track_caller]
+    fn deploy_bad(&mut self, release: &str, settings: &str) -> Vec<&'static str> {
+        let Output { status, output } =
+            self.0.deploy(&format!("release={release} {settings}"), "--wait 60");
+        assert_eq!(status, 6, "{output}");
+        self.backends_with(release)
+    }
+
+    fn backends_with(&self, release: &str) -> Vec<&'static str> {
+        let mut backends = vec!["h2", "h3", "h4"];
+        backends.retain(|host| {
+            let grep = ["exec", host, "--", "grep", "-qw", release, "/etc/nginx/conf.d/shop.conf"];
+            self.0.nodes.try_cluster(&grep).status == 0
+        });
+        backends
+    }
+}
+
+fn other_backends(broken: &[&str]) -> Vec<&'static str> {
+    ["h2", "h3", "h4"].into_iter().filter(|host| !broken.contains(host)).collect()
+}
+
+// tier: long
+#[test]
+#[ignore = "needs a container engine"]
+fn engine_bad_reload_breaks_one_backend_also_if_it_is_removed() {
+    let mut farm = BusyFarm::open("");
+    let broken = farm.deploy_bad("bad", "status=500");
+    assert_eq!(broken.len(), 1, "{broken:?}");
+    let others = other_backends(&broken);
+    farm.await_answers(&others, "1");
+
+    farm.on(broken[0], "systemctl stop quorate");
+    farm.0.nodes.until(&format!("quorate host remove --yes {}", broken[0]));
+    for host in &others {
+        let reason = format!("this change has failed on {}", broken[0]);
+        farm.0.nodes.until(&format!("quorate status --on {host} | grep '{reason}'"));
+    }
+    assert_eq!(farm.backends_with("bad"), broken);
+
+    farm.0.succeed("release=2 status=200", "--wait 120");
+    farm.await_answers(&others, "2");
+}
+
+// tier: long
+#[test]
+#[ignore = "needs a container engine"]
+fn engine_release_that_fails_after_seconds_goes_no_further() {
+    let mut farm = BusyFarm::open("rise=8");
+    let broken = farm.deploy_bad("late1", "");
+    assert_eq!(broken.len(), 1, "{broken:?}");
+    farm.await_answers(&other_backends(&broken), "1");
+
+    // A turn now passes before the failure, which comes during the turn of the second host.
+    farm.0.succeed("release=2 rise=3 refresh=restart", "--wait 120");
+    let broken = farm.deploy_bad("late2", "");
+    assert!(broken.len() < 3, "{broken:?}");
+    farm.await_answers(&other_backends(&broken), "2");
+}
+
+// tier: long
+#[test]
+#[ignore = "needs a container engine"]
+fn engine_failover_reaches_the_backends_during_maintenance() {
+    let mut farm = BusyFarm::open("refresh=restart");
+    farm.0.succeed("release=2 check=database", "--wait 120");
+    farm.on("h2", "quorate pause 1h --drain");
+    farm.await_answers(&["h3", "h4"], "2");
+
+    farm.on("h1", "systemctl stop database");
+    farm.0.nodes.until("tail -n 1 /root/answers | grep LOST");
+    farm.0.succeed("database=h5", "--on h1,h5 --wait 120");
+    farm.await_answers(&["h3", "h4"], "2");
+
+    farm.on("h2", "quorate resume");
+    farm.await_answers(&["h2", "h3", "h4"], "2");
+}
+
+// tier: long
+#[test]
+#[ignore = "needs a container engine"]
+fn engine_replacing_a_server_in_steps_loses_no_request() {
+    let mut farm = BusyFarm::open("");
+    farm.0.succeed("web=h2", "--wait 120");
+    farm.await_answers(&["h2"], "1");
+
+    farm.0.nodes.sh(": >/root/answers");
+    farm.0.succeed("web=h5", "--steps 1,all --wait 220");
+    farm.await_answers(&["h5"], "1");
+    assert_eq!(farm.0.nodes.sh("sort -u /root/answers"), "h2 1\nh5 1");
 }
 
 /// The first word of each cell in the book's table, by the row's first cell.
