@@ -67,10 +67,11 @@ fn finish(laptop: &Servers, restore: &str, list: &str) {
         assert!(version.split(' ').count() >= 3, "a partial list: {version}");
     }
 
+    // The hosts remember deploy 2, so the new one gets another number.
     laptop.sh("quorate deploy --cluster prod /site");
     let agents = "quorate cluster status --json | grep -o '\"pid\":[0-9]*'";
     let before = laptop.sh(agents);
-    laptop.expect(restore, 0, "h2        converged on deploy 2");
+    laptop.expect(restore, 0, "h2        converged on deploy 3");
     assert_eq!(laptop.sh(agents), before);
 }
 
