@@ -14,12 +14,10 @@ use clap::{CommandFactory, Parser, Subcommand};
 use lab::{cluster, doctor, engine, image, paths};
 use viewer::{dev, tour, view};
 
-mod bench;
 mod book;
-mod chaos;
 mod examples;
 mod package;
-mod processes;
+mod stress;
 mod test;
 mod tidy;
 
@@ -54,9 +52,9 @@ enum Verb {
     /// Build Debian packages and tarballs
     Package(package::Args),
     /// Test quorate with random faults, and check that it loses no data
-    Chaos(chaos::Args),
+    Chaos,
     /// Run benchmarks
-    Bench(bench::Args),
+    Bench,
     /// Supervise a node's main process when the node runs without a container
     #[command(hide = true)]
     RunNode {
@@ -66,6 +64,11 @@ enum Verb {
 }
 
 fn main() -> ExitCode {
+    // This program knows neither the flags nor the help of these commands.
+    if stress::is_meant(&Vec::from_iter(std::env::args_os().skip(1))) {
+        return paths::exit_code(stress::hand_over());
+    }
+
     let result = match Cli::parse().verb {
         Verb::Cluster(args) => cluster::run(args, examples::described, view::run),
         Verb::Tour(args) => tour::run_own(args),
@@ -77,8 +80,7 @@ fn main() -> ExitCode {
         Verb::Tidy(args) => tidy::run(args),
         Verb::Test(args) => test::run(args),
         Verb::Package(args) => package::run(args),
-        Verb::Chaos(args) => chaos::run(args),
-        Verb::Bench(args) => bench::run(args),
+        Verb::Chaos | Verb::Bench => stress::hand_over(),
         Verb::RunNode { folder } => engine::local::supervise(folder),
     };
     paths::exit_code(result)

@@ -10,6 +10,7 @@ mod engine_cluster;
 mod forwarded;
 mod machines;
 mod release;
+mod stress;
 
 // Reading this variable makes cargo rebuild the program when the checkout's path changes; see
 // `.cargo/config.toml`.

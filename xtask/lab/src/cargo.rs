@@ -1,5 +1,6 @@
 //! Asks cargo where it puts its results. That depends on its version and on the user's settings.
 
+use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
 
@@ -63,4 +64,28 @@ pub fn built_program(name: &str, output: &Output) -> anyhow::Result<PathBuf> {
 pub fn build(name: &str, flags: &[&str]) -> anyhow::Result<PathBuf> {
     let output = reporting(&["build", "--bin", name]).args(flags).output();
     built_program(name, &output.context("cannot start cargo")?)
+}
+
+/// The path of another program of the toolkit. `cargo xtask` keeps those up to date that lie beside
+/// this one, so only a missing one is built.
+///
+/// # Errors
+/// Fails if the program is missing and cannot be built.
+pub fn part_of_toolkit(name: &str) -> anyhow::Result<PathBuf> {
+    let beside = paths::program()?.with_file_name(name);
+    if beside.exists() {
+        return Ok(beside);
+    }
+    eprintln!("Cargo compiles another part of the toolkit. This takes up to a minute, once.");
+    build(name, &["--workspace"])
+}
+
+/// Replaces this process with a [`part_of_toolkit`], which gets the same arguments.
+///
+/// # Errors
+/// Returns only after a failure.
+pub fn hand_over<T>(name: &str) -> anyhow::Result<T> {
+    let program = part_of_toolkit(name)?;
+    let failure = Command::new(&program).args(std::env::args_os().skip(1)).exec();
+    Err(failure).with_context(|| format!("cannot start {}", program.display()))
 }

@@ -1,13 +1,11 @@
 //! `cargo xtask cluster` in a new clone. This program lets the first cluster start before the rest
 //! of the toolkit is compiled. `xtask/start/` runs it only as long as the whole toolkit is missing.
 
-use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
-use std::process::{Command, ExitCode};
+use std::process::ExitCode;
 
-use anyhow::Context as _;
 use clap::{Parser, Subcommand};
-use lab::{cluster, engine, eprintln, paths};
+use lab::{cluster, engine, paths};
 
 #[derive(Parser)]
 #[command(name = "cargo xtask", bin_name = "cargo xtask")]
@@ -40,11 +38,5 @@ fn main() -> ExitCode {
 /// Builds the whole toolkit, and lets it run the command. Only it can read examples and serve the
 /// view. Returns only after a failure.
 fn hand_over<T>() -> anyhow::Result<T> {
-    let mut toolkit = paths::program()?.with_file_name("xtask");
-    if !toolkit.exists() {
-        eprintln!("Cargo compiles the rest of the toolkit. This takes about a minute, once.");
-        toolkit = lab::cargo::build("xtask", &["--workspace"])?;
-    }
-    let failure = Command::new(&toolkit).args(std::env::args_os().skip(1)).exec();
-    Err(failure).with_context(|| format!("cannot start {}", toolkit.display()))
+    lab::cargo::hand_over("xtask")
 }

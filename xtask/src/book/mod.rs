@@ -19,6 +19,9 @@ use chapters::document::problem;
 use chapters::project::{Overrides, Page, Project, examples};
 use clap::Subcommand;
 use lab::paths;
+use lab::project::AGENT;
+
+use crate::stress;
 
 /// The documents outside the book that name commands.
 const DOCUMENTS: [&str; 5] =
@@ -138,7 +141,12 @@ pub(crate) fn run(args: Args, program: &clap::Command) -> anyhow::Result<ExitCod
             check::run(&project, &chosen, &options, options.chapter.is_empty())
         }
         Verb::Accept { selection, manner } => {
-            accept::run(&open(&selection.paths)?, &selection.options, manner)
+            let project = open(&selection.paths)?;
+            // A chapter runs `chaos`, and must not record the messages of its build.
+            if project.is_own() {
+                stress::program()?;
+            }
+            accept::run(&project, &selection.options, manner)
         }
         Verb::Prose => {
             let pages = examples::with_book(&Project::own()?)?;
@@ -168,16 +176,28 @@ pub(crate) fn build_program() -> anyhow::Result<PathBuf> {
     lab::cargo::build("quorate-book", &["--workspace"])
 }
 
+/// The commands and flags of `cargo xtask`, including those that `program` passes on.
+fn toolkit_verbs(program: &clap::Command) -> anyhow::Result<verbs::Verbs> {
+    let mut toolkit = verbs::Verbs::of_command(program);
+    let mut passed_on = verbs::Verbs::of_completions("xtask", &stress::completions()?);
+    for name in stress::VERBS {
+        let verb = passed_on.below.remove(name);
+        let verb = verb.with_context(|| format!("the completion script lacks `{name}`"))?;
+        toolkit.below.insert(name.to_owned(), verb);
+    }
+    Ok(toolkit)
+}
+
 /// The commands and flags of the agent, from its completion script.
 fn agent_verbs() -> anyhow::Result<verbs::Verbs> {
-    let agent = verbs::Verbs::of_completions(&lab::agent(&["completions", "bash"])?);
+    let agent = verbs::Verbs::of_completions(AGENT, &lab::agent(&["completions", "bash"])?);
     anyhow::ensure!(!agent.is_empty(), "quorate's completion script has an unexpected format");
     Ok(agent)
 }
 
 /// Reports unknown commands and flags in the prose of the pages and of other documents.
 fn check_prose(pages: &[Page], documents: &[&str], program: &clap::Command) -> anyhow::Result<()> {
-    let programs = prose::Programs::new(verbs::Verbs::of_command(program), agent_verbs()?);
+    let programs = prose::Programs::new(toolkit_verbs(program)?, agent_verbs()?);
     let mut wrong: Vec<problem::Problem> =
         pages.iter().flat_map(|page| prose::check(&page.chapter, &programs)).collect();
     for path in documents {

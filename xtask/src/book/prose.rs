@@ -208,7 +208,7 @@ mod tests {
                 .subcommand(clap::Command::new("up").arg(clap::Arg::new("n").long("nodes")))
                 .subcommand(clap::Command::new("gc").arg(clap::Arg::new("w").long("no-wait"))),
         );
-        Programs::new(Verbs::of_command(&toolkit), Verbs::of_completions(COMPLETIONS))
+        Programs::new(Verbs::of_command(&toolkit), Verbs::of_completions(AGENT, COMPLETIONS))
     }
 
     #[test]
@@ -340,7 +340,8 @@ mod tests {
     #[ignore = "needs the agent of another package"]
     fn renamed_agent_command_is_found_in_prose() {
         let agent = crate::book::agent_verbs().expect("an agent");
-        let programs = Programs::new(Verbs::of_command(&crate::Cli::command()), agent.clone());
+        let toolkit = crate::book::toolkit_verbs(&crate::Cli::command()).expect("a toolkit");
+        let programs = Programs::new(toolkit, agent.clone());
         let pages = documents::all(&Project::own().unwrap()).expect("the book is read");
         let wrong: Vec<Problem> =
             pages.iter().flat_map(|page| check(&page.chapter, &programs)).collect();

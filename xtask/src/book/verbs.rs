@@ -1,10 +1,9 @@
 //! Represents the subcommands and flags of a program as a tree. The tree for `cargo xtask` is built
-//! from its clap definition. The tree for `quorate` is built from its shell completion script.
+//! from its clap definition. The trees of other programs are built from their completion scripts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use chapters::document::problem;
-use lab::project::AGENT;
 
 /// The arguments of a program or of one of its subcommands.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -64,9 +63,9 @@ impl Verbs {
         }
     }
 
-    /// Builds the tree from the output of `quorate completions bash`. That script has a `case`
+    /// Builds the tree from the completion script of `program` for bash. That script has a `case`
     /// branch for each subcommand. The branch lists the subcommand's flags.
-    pub(crate) fn of_completions(text: &str) -> Verbs {
+    pub(crate) fn of_completions(program: &str, text: &str) -> Verbs {
         let mut steps: Vec<(&str, &str, &str)> = Vec::new();
         let mut options = Options::default();
         let (mut label, mut state, mut at) = ("", "", None);
@@ -86,7 +85,7 @@ impl Verbs {
             }
         }
         let mut verbs = Verbs::default();
-        verbs.walk(AGENT, &steps, &options, 0);
+        verbs.walk(program, &steps, &options, 0);
         verbs
     }
 

@@ -21,10 +21,13 @@ const _: Option<&str> = option_env!("QUORATE_CHECKOUT");
 /// builds the agent.
 const START_AGENTS: [&str; 7] = ["cluster", "tour", "dev", "examples", "book", "chaos", "test"];
 
-/// The whole toolkit.
+/// The main program of the toolkit.
 const TOOLKIT: &str = "xtask";
 /// The part of the toolkit for `cargo xtask cluster`.
 const CLUSTER: &str = "xtask-cluster";
+/// The part of the toolkit for [`STRESS_COMMANDS`]. The toolkit starts it.
+const STRESS: &str = "xtask-stress";
+const STRESS_COMMANDS: [&str; 2] = ["bench", "chaos"];
 const AGENT: &str = "quorate";
 
 /// The toolkit's exit code for a machine that lacks something.
@@ -59,7 +62,8 @@ fn run(arguments: &[OsString]) -> Result<ExitCode, String> {
     // This folder only shows whether this is a first start. Cargo reports which program to run.
     let last_folder = std::fs::read_to_string(target.join(LAST_FOLDER));
     let folder = target.join(last_folder.as_deref().unwrap_or("debug"));
-    let built = [TOOLKIT, CLUSTER, AGENT].into_iter().filter(|name| folder.join(name).exists());
+    let programs = [TOOLKIT, CLUSTER, STRESS, AGENT];
+    let built = programs.into_iter().filter(|name| folder.join(name).exists());
     let plan = plan(arguments, &Vec::from_iter(built), given_agent());
     if let Some(message) = plan.message {
         eprintln!("{message}");
@@ -145,7 +149,7 @@ struct Plan {
 /// Decides which programs to build. Usually that is only the toolkit, which builds the agent on
 /// demand. But if neither program exists yet and the subcommand needs the agent, both are built
 /// together. This keeps all processors busy. Until another subcommand needs the whole toolkit,
-/// `cluster` builds only its own part.
+/// `cluster` builds only its own part. The part for `bench` and `chaos` waits for its first use.
 fn plan(arguments: &[OsString], built: &[&str], is_agent_given: bool) -> Plan {
     let subcommand = arguments.first().and_then(|word| word.to_str()).unwrap_or_default();
     let own_words = arguments.split(|word| word == "--").next().unwrap_or_default();
@@ -154,8 +158,17 @@ fn plan(arguments: &[OsString], built: &[&str], is_agent_given: bool) -> Plan {
     let needs_only_part = subcommand == "cluster" && !has_word("view") && !has_word("--example");
     let toolkit = if needs_only_part && !built.contains(&TOOLKIT) { CLUSTER } else { TOOLKIT };
     let mut programs = vec![toolkit];
-    if built.contains(&toolkit) {
+    // Other commands start that part too, such as `book`. So it must never be outdated.
+    if STRESS_COMMANDS.contains(&subcommand) || (toolkit == TOOLKIT && built.contains(&STRESS)) {
+        programs.push(STRESS);
+    }
+    if programs.iter().all(|program| built.contains(program)) {
         return Plan { programs, message: None, prefetch: None };
+    }
+    if built.contains(&toolkit) {
+        let message =
+            "Cargo compiles another part of the toolkit. This takes up to a minute, once.";
+        return Plan { programs, message: Some(message), prefetch: None };
     }
 
     let wants_help = has_word("--help") || has_word("-h");
@@ -255,7 +268,7 @@ mod tests {
 
     #[test]
     fn first_build_has_only_what_the_command_needs() {
-        let cases: [(&str, &[&str], bool, &[&str]); 14] = [
+        let cases: [(&str, &[&str], bool, &[&str]); 19] = [
             ("cluster exec h1 -- view", &[CLUSTER, AGENT], false, &[CLUSTER]),
             ("cluster view", &[], false, &[TOOLKIT, AGENT, CLUSTER]),
             ("cluster up --example etcd1", &[], false, &[TOOLKIT, AGENT, CLUSTER]),
@@ -270,11 +283,17 @@ mod tests {
             ("cluster down", &[CLUSTER, AGENT], false, &[CLUSTER]),
             ("test", &[CLUSTER, AGENT], false, &[TOOLKIT]),
             ("cluster up", &[CLUSTER, TOOLKIT], false, &[TOOLKIT]),
+            ("examples run etcd1", &[CLUSTER, AGENT], false, &[TOOLKIT]),
+            ("chaos", &[], false, &[TOOLKIT, STRESS, AGENT]),
+            ("bench --list", &[TOOLKIT], false, &[TOOLKIT, STRESS]),
+            ("book check", &[TOOLKIT, STRESS], false, &[TOOLKIT, STRESS]),
+            ("cluster up", &[CLUSTER, STRESS], false, &[CLUSTER]),
         ];
         for (command, built, is_agent_given, programs) in cases {
             let plan = plan(&words(command), built, is_agent_given);
             assert_eq!(plan.programs, programs, "{command}, with {built:?}");
-            assert_eq!(plan.message.is_some(), !built.contains(&programs[0]), "{command}");
+            let is_first = programs.iter().any(|program| !built.contains(program));
+            assert_eq!(plan.message.is_some(), is_first, "{command}");
         }
     }
 

@@ -644,7 +644,7 @@ async fn insist(
 
 /// Runs `cargo xtask cluster`; returns the exit code and the output.
 async fn verb(cluster: &str, words: &[impl AsRef<str>]) -> anyhow::Result<(i32, String)> {
-    let mut command = tokio::process::Command::new(paths::program()?);
+    let mut command = tokio::process::Command::new(lab::cargo::part_of_toolkit("xtask")?);
     command.arg("cluster").args(words.iter().map(AsRef::as_ref)).env("QUORATE_CLUSTER", cluster);
     command.stdin(Stdio::null()).kill_on_drop(true);
     let output = tokio::time::timeout(VERB, command.output()).await;
