@@ -4,6 +4,9 @@
 //! A lifetime below 10 seconds costs three requests per lifetime from the exporting host, and two
 //! per second from each collecting host. etcd extends each lifetime to at least 1.5 times its
 //! election timeout.
+//!
+//! A lease outlasts its last export for a while. Otherwise, a failed health check would cause a
+//! second write just when the other hosts update their lists, and the recovery two more.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,12 +23,16 @@ use quorate_exchange::exchange::records::keys;
 /// refresh. When a host stops, its last refresh may be up to a minute old. So an export with a TTL
 /// of 60 minutes may expire 59 minutes after its host stops.
 const REFRESH_MAX: Duration = Duration::from_secs(60);
+/// How long a lease without exports is kept. Most services restart within this time.
+const UNUSED_MAX: Duration = Duration::from_secs(60);
 
 /// The leases that this host refreshes.
 #[derive(Default)]
 pub(super) struct Leases {
     /// For each TTL, the lease and the time of its next refresh.
     kept: BTreeMap<u64, (LeaseId, Instant)>,
+    /// Since when each kept TTL has had no export.
+    unused_since: BTreeMap<u64, Instant>,
     /// The revision at which the last key was written.
     pub(super) written: i64,
 }
@@ -38,13 +45,17 @@ impl Leases {
     /// leases. The parameter `there` holds these recorded leases, indexed by TTL. For each TTL:
     /// - If the TTL is required and has a recorded lease, the method reuses that lease.
     /// - If the TTL is required but has no recorded lease, the method creates a lease and a key.
-    /// - If the TTL is no longer required, the method deletes its key.
+    /// - If the TTL is no longer required, the method deletes its key after [`UNUSED_MAX`].
+    ///
+    /// `may_have_leftovers` says that the store may still have exports that should be withdrawn.
+    /// Their keys are deleted at once, because that ends a short lifetime too.
     pub(super) async fn keep(
         &mut self,
         store: &Arc<dyn Store>,
         host: &HostName,
         there: &BTreeMap<u64, Option<LeaseId>>,
         wanted: &BTreeSet<u64>,
+        may_have_leftovers: bool,
         guard: &Compare,
     ) -> Result<(), StoreError> {
         for seconds in wanted {
@@ -64,14 +75,29 @@ impl Leases {
                 self.written = committed.revision;
             }
         }
-        let gone = there.keys().filter(|seconds| !wanted.contains(seconds));
+
+        self.forget_unused(wanted, if may_have_leftovers { Duration::ZERO } else { UNUSED_MAX });
+        let gone = there.keys().filter(|it| !wanted.contains(it) && !self.kept.contains_key(it));
         let ops: Vec<Op> =
             gone.map(|seconds| Op::Delete { key: keys::lifetime(host, *seconds) }).collect();
         if !ops.is_empty() {
             with_timeout(store.txn(Txn { when: vec![guard.clone()], then: ops })).await?;
         }
-        self.kept.retain(|seconds, _| wanted.contains(seconds));
         Ok(())
+    }
+
+    /// Stops refreshing the leases that have not been wanted for `limit`.
+    fn forget_unused(&mut self, wanted: &BTreeSet<u64>, limit: Duration) {
+        let before = std::mem::take(&mut self.unused_since);
+        let unused = Vec::from_iter(self.kept.keys().copied().filter(|it| !wanted.contains(it)));
+        for seconds in unused {
+            let since = before.get(&seconds).copied().unwrap_or_else(Instant::now);
+            if since.elapsed() < limit {
+                self.unused_since.insert(seconds, since);
+            } else {
+                self.kept.remove(&seconds);
+            }
+        }
     }
 
     /// Refreshes the leases that are due, and returns the time of the next refresh. A lease that

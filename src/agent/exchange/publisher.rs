@@ -675,7 +675,11 @@ impl Publisher {
         if self.noop || (durations.is_empty() && own.lifetimes.is_empty()) {
             return Ok(());
         }
-        state.lifetimes.keep(&self.store, &self.host, &own.lifetimes, &durations, guard).await
+
+        let may_have_leftovers = !state.clean || state.forbidden.iter().next().is_some();
+        let Publisher { store, host, .. } = self;
+        let there = &own.lifetimes;
+        state.lifetimes.keep(store, host, there, &durations, may_have_leftovers, guard).await
     }
 
     /// Returns a valid lease: the current one or a new one.

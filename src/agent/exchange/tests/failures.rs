@@ -230,6 +230,52 @@ async fn shortest_lifetime_drops_a_dead_host_in_five_seconds() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn short_lived_export_leaves_and_returns_with_one_write_each() {
+    let site = Site::new();
+    let one = site.start("h1", &[lasting(2)]);
+    let two = site.start("h2", &[]);
+    shows(&two, &["h1 a 1"]).await;
+    keeps_showing(&two, &["h1 a 1"], 5).await;
+
+    for (exports, shown) in [(vec![], &[][..]), (vec![lasting(2)], &["h1 a 1"])] {
+        let before = site.revision().await;
+        one.publish.send_replace(Some(exports));
+        shows(&two, shown).await;
+        keeps_showing(&two, shown, 30).await;
+        assert_eq!(site.revision().await, before + 1, "{shown:?}");
+    }
+    keeps_showing(&two, &["h1 a 1"], 300).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn lease_without_exports_ends_after_a_while() {
+    let site = Site::new();
+    let one = site.start("h1", &[lasting(600)]);
+    shows(&one, &["h1 a 1"]).await;
+    keeps_showing(&one, &["h1 a 1"], 5).await;
+    let key = keys::lifetime(&host("h1"), 600);
+    assert_eq!(site.store.inner.range(&key).await.unwrap().entries.len(), 1);
+
+    one.publish.send_replace(Some(Vec::new()));
+    sleep(Duration::from_secs(90)).await;
+    assert!(site.store.inner.range(&key).await.unwrap().entries.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn short_lived_export_leaves_if_its_withdrawal_is_rejected() {
+    let site = Site::new();
+    let one = site.start("h1", &[lasting(2)]);
+    let two = site.start("h2", &[]);
+    shows(&two, &["h1 a 1"]).await;
+
+    let records = keys::slot_prefix(&ExportTopic::new("default", "file"));
+    *site.store.refused.lock().unwrap() = Some(records);
+    one.publish.send_replace(Some(Vec::new()));
+    sleep(Duration::from_secs(10)).await;
+    assert_eq!(names(&two.exports.borrow()), [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn new_host_waits_for_the_others_after_an_outage() {
     let site = Site::new();
     let one = site.start("h1", &[published("a", "1")]);
