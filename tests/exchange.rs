@@ -31,6 +31,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 mod coming;
+mod crash;
 mod own;
 mod presence;
 mod sealed;
