@@ -14,13 +14,14 @@ use nix::poll::{PollFd, PollFlags, poll};
 use super::consul::{self, Consul};
 use super::{Bench, percentiles, rank};
 use crate::bench::file_events::Files;
-use crate::bench::table::Row;
+use crate::bench::table::{self, Row};
 use crate::processes::agent::Agent;
 use crate::processes::free_port;
 
 pub(super) const LISTS: usize = 3;
 pub(super) const PORT_ROW: &str = "discovery closed port";
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const INTERVAL_SAMPLES: u32 = 9;
 const CHECK_TIMEOUT_MS: u16 = 30_000;
 /// Lets all hosts finish their work on one change before the next one.
 const CHANGE_GAP: Duration = Duration::from_millis(300);
@@ -168,10 +169,13 @@ fn measure(backend: &mut dyn Backend, lists: Vec<PathBuf>, rounds: u32) -> anyho
         times.change.push(time_until(&lists, &mark, began)?);
     }
 
+    // Nothing shows when a connection is refused, so the time of that check is predicted. Timers
+    // fire a little late, which must not count as a part of the reaction.
+    let interval = service.real_interval()?;
     // The failures are spread evenly over the time between two checks.
     let offsets = (0..FAILURES).map(|round| CHECK_INTERVAL * (2 * round + 1) / (2 * FAILURES));
     for offset in offsets.clone() {
-        let failed_check = service.next_check()? + CHECK_INTERVAL;
+        let failed_check = service.next_check()? + interval;
         sleep(offset);
         let began = Instant::now();
         drop(service);
@@ -214,5 +218,17 @@ impl Service {
         let ready = poll(&mut [PollFd::new(self.0.as_fd(), PollFlags::POLLIN)], CHECK_TIMEOUT_MS)?;
         ensure!(ready > 0, "the backend no longer checks its port");
         Ok(Instant::now())
+    }
+
+    /// Measures the median time between two checks.
+    fn real_interval(&self) -> anyhow::Result<Duration> {
+        let mut intervals = Vec::new();
+        let mut last = self.next_check()?;
+        for _ in 0..INTERVAL_SAMPLES {
+            let check = self.next_check()?;
+            intervals.push(check - last);
+            last = check;
+        }
+        table::rank(&intervals, 50).context("no interval was measured")
     }
 }
