@@ -69,6 +69,7 @@ fn list_keeps_its_content_if_the_power_fails_during_a_save() {
     drop(hang);
     balancer.end();
     store.kill();
+    wait_for("the end of etcd", || voter.etcds().is_empty().then_some(()));
     fs::write(&saved, on_disk).unwrap();
     let before = lb.read("list");
 
