@@ -4,6 +4,9 @@
 //! A change is on the disk before the agent applies it. So the file is never older than the files
 //! of this host. If that cannot be ensured, there is no file. Only the agent's user can read it.
 //!
+//! The agent could apply a change during that sync. But then every run, acknowledgement and state
+//! file would have to wait for it, and the sync is only a small part of an export's way.
+//!
 //! An agent that restarts during an outage of the store cannot verify who sent an export. It
 //! therefore repairs no collected resources of powerful kinds until the store is back.
 //!
