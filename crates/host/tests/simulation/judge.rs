@@ -66,10 +66,13 @@ pub(super) struct Judge {
     in_circle: Durations,
     holding_and_waiting: Durations,
     failing: Durations,
+    failing_alone: Durations,
     /// The hosts that have got each bad version, with `true` for those that were healthy.
     reached: BTreeMap<Version, BTreeMap<HostName, bool>>,
     /// The versions that have failed after their turn, in the sight of their host's agent.
     seen_to_fail: BTreeSet<Version>,
+    /// Those that fail at present. While another host has the lock, that only delays them.
+    failing_now: BTreeSet<Version>,
     /// The hosts that have written each version, so that they may put it back at any time.
     written: BTreeSet<(HostName, Version)>,
     /// The hosts that have restarted `app` since they took its lock.
@@ -100,7 +103,9 @@ impl Judge {
     pub(super) fn forget_stops(&mut self) {
         self.reached.clear();
         self.seen_to_fail.clear();
+        self.failing_now.clear();
         self.failing = Durations::default();
+        self.failing_alone = Durations::default();
         self.is_overridden = true;
     }
 
@@ -121,6 +126,7 @@ impl Judge {
         } else {
             Table::default()
         };
+        self.failing_now.clear();
         for at in 0..hosts.len() {
             let Host { machine, agent } = &mut hosts[at];
             let name = &machine.name;
@@ -183,6 +189,10 @@ impl Judge {
             let is_failing =
                 is_active && !is_in_turn && !machine.is_new && late.is_some_and(was_healthy);
             if self.failing.count(name, is_failing, cluster) > NEWS_DELAY {
+                self.failing_now.extend(late);
+            }
+            let is_alone = is_failing && cluster.table().held.keys().all(|holder| holder == name);
+            if self.failing_alone.count(name, is_alone, cluster) > NEWS_DELAY {
                 self.seen_to_fail.extend(late);
             }
 
@@ -220,6 +230,7 @@ impl Judge {
         };
         self.reached.retain(|version, _| is_wanted(version));
         self.seen_to_fail.retain(is_wanted);
+        self.failing_now.retain(is_wanted);
         Ok(())
     }
 
@@ -346,7 +357,10 @@ impl Judge {
         let has_broken_one = hosts.values().any(|was_healthy| *was_healthy);
         hosts.insert(name.clone(), is_healthy);
         let is_stopped = match version.quality {
-            Quality::Late => self.seen_to_fail.contains(&version) && !is_unclear,
+            Quality::Late if is_unclear => false,
+            Quality::Late => {
+                self.seen_to_fail.contains(&version) || self.failing_now.contains(&version)
+            }
             _ => has_broken_one || hosts.len() > 2,
         };
         if is_stopped {
