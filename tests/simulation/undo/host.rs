@@ -9,7 +9,8 @@ use quorate::facts::Facts;
 use quorate::graph::{Graph, Vertex};
 use quorate::ident::ResourceId;
 use quorate::kind::ledger::{
-    self, Basis, Entries, Entry, Fate, Hold, Ledger, Owner, Reason, Revision, UNDO, Verdict, View,
+    self, Basis, Entries, Entry, Fate, Hold, Ledger, ObjectOrigin, Owner, Part, Reason, Revision,
+    UNDO, Verdict, View,
 };
 use quorate::spec::Value;
 use quorate_base::spec::UndoWhen;
@@ -18,9 +19,10 @@ use quorate_resources::undo::{
 };
 use serde_json::json;
 
+use super::kinds::{self, ORIGINAL, State};
 use super::operator::StoredDeploy;
 use super::promise::Provenance;
-use super::site::{COMMANDS, KEY, Object, SPARE_KEY, Traits, object_of};
+use super::site::{COMMANDS, Edition, KEY, OBJECTS, Object, PACKAGE, SPARE_KEY, Traits, object_of};
 
 /// A host that needs more runs than this after one change does not come to rest.
 const RUNS_MAX: usize = 1000;
@@ -88,9 +90,17 @@ pub(super) struct Host {
     pub(super) outdated_file: Option<SimulatedLedger>,
     /// Steps need a handle, but the simulation runs them itself.
     handle: Arc<Ledger>,
-    pub(super) objects: BTreeSet<Object>,
+    /// The state of each object before the first deploy.
+    pub(super) past: Vec<State>,
+    pub(super) objects: Vec<State>,
+    /// The last deploy that has replaced the past state of each object.
+    pub(super) replaced_by: BTreeMap<Object, u64>,
+    /// The objects whose past may return, because the operator has been told, or has not asked.
+    pub(super) announced: BTreeSet<Object>,
     /// The objects that may stay, because the site or an operator has said so.
     pub(super) kept: BTreeSet<Object>,
+    /// The objects that the lockout guard has taken out of their deploy.
+    pub(super) guarded: BTreeSet<Object>,
     /// What a dry run has predicted for the next plan.
     pub(super) preview: Option<Revision>,
     pub(super) holds: BTreeSet<String>,
@@ -98,9 +108,16 @@ pub(super) struct Host {
 
 impl Host {
     pub(super) fn new(seed: u64, deploy: StoredDeploy, is_traced: bool) -> Host {
+        let mut dice = Dice::new(seed);
+        let mut past = Vec::new();
+        for object in OBJECTS {
+            let is_there = !COMMANDS.contains(&object) && dice.one_in(2);
+            past.push(ORIGINAL.filter(|_| is_there));
+        }
+
         Host {
             seed,
-            dice: Dice::new(seed),
+            dice,
             is_traced,
             may_crash: true,
             faults: Faults::default(),
@@ -112,8 +129,12 @@ impl Host {
             ledger: SimulatedLedger::default(),
             outdated_file: None,
             handle: Arc::new(Ledger::empty("/nonexistent".as_ref())),
-            objects: BTreeSet::new(),
+            objects: past.clone(),
+            past,
+            replaced_by: BTreeMap::new(),
+            announced: BTreeSet::new(),
             kept: BTreeSet::new(),
+            guarded: BTreeSet::new(),
             preview: None,
             holds: BTreeSet::new(),
         }
@@ -145,6 +166,7 @@ impl Host {
         let edition = &self.deploy.edition;
         let mut objects = edition.declared(self.traits);
         objects.retain(|object| self.faults.undeclared != Some(*object));
+        self.announced.retain(|object| !objects.contains(object));
         self.kept.extend(edition.forgets);
         if edition.when != UndoWhen::Gone {
             self.kept.extend(&objects);
@@ -180,6 +202,37 @@ impl Host {
             self.note_confirmation(shown);
         }
         self.feed(event);
+    }
+
+    pub(super) fn apply_held_undos(&mut self) {
+        while self.process.undoer.held() > 0 {
+            let shown = Vec::from_iter(self.ledger.entries.keys().copied());
+            self.note_confirmation(&shown);
+            self.feed(Event::Apply(shown));
+            self.work(usize::MAX);
+        }
+    }
+
+    /// The objects whose past a dry run of these entries announces.
+    pub(super) fn forecast(&self, mut entries: Vec<Entry>, site: &Edition) -> BTreeSet<Object> {
+        entries.retain(Entry::is_waiting);
+        let mut returning = BTreeSet::new();
+        for mut entry in entries {
+            if matches!(entry.fate, Fate::Held(_)) {
+                entry.fate = Fate::Due(Reason::Confirmed);
+            }
+            let object = object_of(&entry.owner.id());
+            let (effect, _) = kinds::undo(&entry, self.objects[object], site);
+            let origin = match self.open_entry(&entry.claim.object, &Part::Existence) {
+                Some(existence) if existence.before == false => ObjectOrigin::CreatedAndLeaves,
+                _ => ObjectOrigin::Found,
+            };
+            let is_harmful = matches!(effect, ledger::Effect::Harmful(..));
+            if is_harmful || ledger::returning(&entry, &effect, || origin).is_some() {
+                returning.insert(object);
+            }
+        }
+        returning
     }
 
     pub(super) fn restart(&mut self) {
@@ -247,9 +300,20 @@ impl Host {
 
         self.ledger.generation += (changed.len() + ended.len()) as u64;
         for entry in changed {
-            self.trace(format_args!("  {} {}: {:?}", entry.n, entry.owner.resource, entry.fate));
+            self.trace(format_args!(
+                "  {} {} {:?}, once {}, of {:?}: {:?}",
+                entry.n,
+                entry.owner.resource,
+                entry.claim.aspect,
+                entry.before,
+                entry.deploy,
+                entry.fate
+            ));
             if let Fate::Held(hold) = entry.fate {
                 self.holds.insert(format!("{hold:?}"));
+            }
+            if entry.deploy.is_none() {
+                self.guarded.insert(object_of(&entry.owner.id()));
             }
             self.ledger.entries.insert(entry.n, entry);
         }
@@ -325,48 +389,76 @@ impl Host {
         self.process.needs_review = true;
     }
 
-    /// Like a real resource, this changes nothing until its entry is saved.
+    /// Like a real resource, this changes nothing until its entries are saved.
     fn apply(&mut self, vertex: &Vertex) -> Result<bool, Crash> {
         let object = object_of(&vertex.id);
-        let is_command = COMMANDS.contains(&object);
+        let wanted = self.deploy.edition.wanted(object);
         if self.faults.is_paused || self.faults.is_disk_full {
             return Ok(false);
         }
 
-        let is_own = |it: &&Entry| it.fate == Fate::Managed && it.owner.id() == vertex.id;
-        let entry = match self.ledger.entries.values().find(is_own).cloned() {
-            Some(_) if self.objects.contains(&object) => return Ok(true),
-            Some(entry) => entry,
-            None => self.record(vertex, object),
-        };
+        let entry = self.record(vertex, wanted);
+        let has_never_succeeded = entry.before["succeeded"] == false;
+        if self.objects[object] == wanted && !has_never_succeeded {
+            return Ok(true);
+        }
         self.risk_crash()?;
         if self.faults.failing == Some(object) {
             return Ok(false);
         }
 
-        self.objects.insert(object);
+        if self.objects[object] == ORIGINAL {
+            self.replaced_by.insert(object, self.deploy.id);
+        }
+        self.objects[object] = wanted;
         self.risk_crash()?;
-        Ok(!is_command || self.save_entry(Entry { before: json!({ "succeeded": true }), ..entry }))
+        if has_never_succeeded {
+            return Ok(self.save_entry(Entry { before: json!({ "succeeded": true }), ..entry }));
+        }
+        Ok(true)
     }
 
-    fn record(&mut self, vertex: &Vertex, object: Object) -> Entry {
-        let kind = vertex.id.kind();
-        let claim =
-            ledger::of(kind).expect("it has an undo").claims(&vertex.id, &vertex.fields).remove(0);
-        let owner = self.process.owners.of(vertex, &claim.aspect);
-        let before = if COMMANDS.contains(&object) {
-            json!({ "succeeded": false })
-        } else {
-            json!(self.objects.contains(&object))
-        };
+    fn open_entry(&self, object: &str, part: &Part) -> Option<&Entry> {
+        let mut newest_first = self.ledger.entries.values().rev();
+        newest_first.find(|entry| {
+            kinds::is_open(entry) && entry.claim.object == object && entry.claim.aspect == *part
+        })
+    }
 
-        let entry = Entry {
-            n: self.ledger.generation,
-            deploy: self.history.running.clone(),
-            ..Entry::new(kind, claim, before, owner.into())
-        };
-        self.save_entry(entry.clone());
-        entry
+    /// Makes the entries that a resource lacks, and returns that of its first claim.
+    fn record(&mut self, vertex: &Vertex, wanted: State) -> Entry {
+        let kind = vertex.id.kind();
+        let object = object_of(&vertex.id);
+        let now = self.objects[object];
+        let mut first = None;
+
+        for claim in ledger::of(kind).expect("it has an undo").claims(&vertex.id, &vertex.fields) {
+            let part = claim.aspect.clone();
+            let old = self.open_entry(&claim.object, &part).cloned();
+            let owner = self.process.owners.of(vertex, &part);
+            let others = self.ledger.entries.values().filter(|it| it.claim.object == claim.object);
+            let before = kinds::before(object, &part, now, others);
+            let mut entry = old.clone().unwrap_or_else(|| Entry {
+                n: self.ledger.generation,
+                deploy: self.history.running.clone(),
+                ..Entry::new(kind, claim, before, owner.into())
+            });
+
+            let written_part = kinds::written_part(object, first.get_or_insert(entry.clone()));
+            if part == Part::Content && written_part != Some(Part::Content) {
+                continue;
+            }
+            if written_part == Some(part) && now != wanted {
+                // The change may fail, so what the agent has written before goes on counting.
+                let [now, wanted] = [now, wanted].map(|state| state.map(|it| it.to_string()));
+                entry.written.retain(|token| Some(token) == now.as_ref());
+                entry.written.extend(wanted);
+            }
+            if old.as_ref() != Some(&entry) {
+                self.save_entry(entry);
+            }
+        }
+        first.expect("it has a claim")
     }
 
     fn run_step(&mut self, step: &Vertex) -> Result<bool, Crash> {
@@ -384,15 +476,40 @@ impl Host {
             if self.faults.failing == Some(object) {
                 return Ok(false);
             }
-            let locks_out = object == KEY && !self.objects.contains(&SPARE_KEY);
+            let locks_out = object == KEY && self.objects[SPARE_KEY].is_none();
             let fate = if locks_out && entry.fate == Fate::Due(Reason::Gone) {
                 Fate::Held(Hold::Lockout)
             } else {
-                Fate::Done { changed: entry.before != true && self.objects.remove(&object) }
+                self.undo(&entry)
             };
             self.risk_crash()?;
             self.save_entry(Entry { fate, ..entry });
         }
         Ok(true)
+    }
+
+    /// Returns the next fate of the entry.
+    fn undo(&mut self, entry: &Entry) -> Fate {
+        let object = object_of(&entry.owner.id());
+        let (effect, next) = kinds::undo(entry, self.objects[object], &self.deploy.edition);
+        self.trace(format_args!("  {effect:?}: {:?} becomes {next:?}", self.objects[object]));
+        match effect {
+            ledger::Effect::Undone(_) | ledger::Effect::Harmful(..) => {
+                self.check_return(entry, next);
+                if self.objects[object] == ORIGINAL && entry.fate != Fate::Due(Reason::Rollback) {
+                    self.replaced_by.insert(object, self.deploy.id);
+                }
+                self.objects[object] = next;
+                // A resource that still manages the object sees the change.
+                self.process.results.remove(&self.deploy.edition.resource(object).id);
+                Fate::Done { changed: true }
+            }
+            ledger::Effect::Withheld(_) => Fate::Left,
+            ledger::Effect::Kept(_) if object == PACKAGE => {
+                self.kept.insert(object);
+                Fate::Done { changed: false }
+            }
+            _ => Fate::Done { changed: false },
+        }
     }
 }

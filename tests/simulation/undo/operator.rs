@@ -1,5 +1,6 @@
 //! Deploys, rolls back, decides about holds, and causes faults.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use dice::Dice;
@@ -7,11 +8,12 @@ use quorate::agent::deploys::selection::Selection;
 use quorate::deploy::consent::{ShownCommands, UndoCommand};
 use quorate::deploy::{DeployRecord, Deploys, RolledBack, RunningDeploy};
 use quorate::ident::HostName;
+use quorate::kind::ledger::{Deploy, Revision};
 use quorate_resources::undo::consent::fingerprint;
-use quorate_resources::undo::{Event, Undoer};
+use quorate_resources::undo::{Conditions, Event, History, Undoer};
 
 use super::host::{Faults, Host};
-use super::site::{COMMANDS, Edition, Object};
+use super::site::{COMMANDS, Edition, OBJECTS, Object};
 
 /// The `undocmd`s that the user of a deploy or a rollback has seen.
 #[derive(Clone, Debug, Default)]
@@ -43,6 +45,10 @@ fn host_name() -> HostName {
 impl StoredDeploy {
     pub(super) fn digest(&self) -> String {
         self.id.to_string()
+    }
+
+    fn name(&self) -> Deploy {
+        Deploy::new(self.id, &self.digest())
     }
 
     fn shown(&self, showing: &Showing) -> ShownCommands {
@@ -82,6 +88,8 @@ pub(super) struct Operator {
     highest: u64,
     /// Whether the host has missed the last change of the store.
     is_host_behind: bool,
+    /// The objects whose return has been announced for the changes that the host has missed.
+    announced: BTreeSet<Object>,
 }
 
 impl Operator {
@@ -90,8 +98,14 @@ impl Operator {
         let edition = Edition::random(&mut dice);
         let first = StoredDeploy { id: 1, edition, showing: Showing::default(), rollback: None };
         let host = Host::new(seed, first.clone(), is_traced);
-        let mut operator =
-            Operator { host, dice, store: vec![first], highest: 1, is_host_behind: true };
+        let mut operator = Operator {
+            host,
+            dice,
+            store: vec![first],
+            highest: 1,
+            is_host_behind: true,
+            announced: BTreeSet::new(),
+        };
 
         operator.deliver();
         operator.host.load_graph();
@@ -110,22 +124,20 @@ impl Operator {
                 self.deploy(edition, showing);
                 self.publish();
             }
-            7..=9 => self.roll_back(),
+            7..=9 if self.depth() > 0 => {
+                let count = 1 + self.dice.index(self.depth());
+                let is_automatic = count == 1 && self.dice.one_in(3);
+                self.roll_back(count, is_automatic);
+                self.publish();
+            }
+            7..=9 => {}
             10 if self.store.len() > 1 => {
                 // The store is restored from a backup.
                 self.store.pop();
+                self.announced.extend(OBJECTS);
                 self.publish();
             }
-            10..=12 => {
-                let traits = &mut self.host.traits;
-                *(if self.dice.one_in(2) {
-                    &mut traits.has_label
-                } else {
-                    &mut traits.has_fact
-                }) ^= true;
-                self.deliver();
-                self.host.load_graph();
-            }
+            10..=12 => self.change_traits(),
             13 | 14 => self.host.decide(Event::Apply),
             15 => self.host.decide(Event::Forget),
             16 => self.host.restart(),
@@ -141,6 +153,27 @@ impl Operator {
         self.host.may_crash = false;
         self.host.set_faults(Faults::default());
         self.host.work(usize::MAX);
+    }
+
+    pub(super) fn change_traits(&mut self) {
+        let traits = &mut self.host.traits;
+        if self.dice.one_in(2) {
+            traits.has_label ^= true;
+        } else {
+            traits.has_fact ^= true;
+        }
+        self.deliver();
+        self.host.load_graph();
+    }
+
+    /// How many deploys can be rolled back.
+    pub(super) fn depth(&self) -> usize {
+        self.active().count() - 1
+    }
+
+    /// The objects that any deploy has named in `forget`.
+    pub(super) fn forgotten(&self) -> BTreeSet<Object> {
+        self.store.iter().filter_map(|deploy| deploy.edition.forgets).collect()
     }
 
     fn active(&self) -> impl Iterator<Item = &StoredDeploy> {
@@ -164,39 +197,86 @@ impl Operator {
         if self.dice.one_in(3) { Showing::default() } else { self.showing(next, is_confirmed) }
     }
 
-    fn deploy(&mut self, edition: Edition, showing: Showing) {
-        self.highest += 1;
+    /// The plan that the host reports for a change to this deploy. Notes what that announces.
+    fn dry_run(&mut self, next: &StoredDeploy, history: History) -> Revision {
+        let host = &self.host;
+        let mut inputs = host.inputs();
+        inputs.owners = next.edition.owners(&next.edition.declared(host.traits));
+        inputs.conditions = Conditions {
+            site: next.digest().into(),
+            history: Arc::new(history),
+            lacks_declarations: false,
+            is_paused: false,
+            is_graph_outdated: false,
+            ..inputs.conditions
+        };
+        let last = host.ledger.basis.as_ref();
+        let revision = Undoer::preview(&host.ledger.entries, last, &inputs, &next.edition).revision;
+
+        self.announced.extend(host.forecast(revision.changed.clone(), &next.edition));
+        // No host can know that a pending run will yet replace a past.
+        self.announced.extend(OBJECTS.filter(|it| host.objects[*it] == host.past[*it]));
+        // Only a host that answers can report a return.
+        if self.is_host_behind {
+            self.announced.extend(OBJECTS);
+        }
         self.is_host_behind = true;
-        self.store.push(StoredDeploy { id: self.highest, edition, showing, rollback: None });
+        revision
     }
 
-    fn deploy_after_dry_run(&mut self) {
+    fn deploy(&mut self, edition: Edition, showing: Showing) -> Revision {
+        self.highest += 1;
+        let next = StoredDeploy { id: self.highest, edition, showing, rollback: None };
+        let Host { history, process, ledger, .. } = &self.host;
+        let history =
+            history.after_deploy(&next.digest(), &process.owners.graph, ledger.basis.as_ref());
+        let preview = self.dry_run(&next, history);
+        self.store.push(next);
+        preview
+    }
+
+    pub(super) fn deploy_after_dry_run(&mut self) {
         let edition = Edition::random(&mut self.dice);
-        self.deploy(edition.clone(), self.showing(&edition, true));
-
-        let host = &self.host;
-        let digest = self.newest().digest();
-        let last = host.ledger.basis.as_ref();
-        let mut next = host.inputs();
-        next.conditions.history =
-            Arc::new(host.history.after_deploy(&digest, &next.owners.graph, last));
-        next.conditions.site = digest.into();
-        next.owners = edition.owners(&edition.declared(host.traits));
-        let preview = Undoer::preview(&host.ledger.entries, last, &next, &edition);
-
-        self.host.preview = Some(preview.revision);
+        let showing = self.showing(&edition, true);
+        self.host.preview = Some(self.deploy(edition, showing));
         self.deliver();
         self.host.load_graph();
     }
 
-    fn roll_back(&mut self) {
-        let Some(target) = self.active().nth(1).map(|it| it.edition.clone()) else { return };
-        let is_automatic = self.dice.one_in(3);
+    /// Takes back the newest `count` deploys with one command.
+    fn roll_back(&mut self, count: usize, is_automatic: bool) {
+        let target = self.active().nth(count).expect("an earlier deploy").clone();
         let showing =
-            if is_automatic { Showing::default() } else { self.careless_showing(&target) };
-        let newest = self.store.iter_mut().rfind(|it| it.rollback.is_none()).expect("it is active");
-        newest.rollback = Some(Rollback { showing, is_automatic, highest: self.highest });
-        self.publish();
+            if is_automatic { Showing::default() } else { self.careless_showing(&target.edition) };
+        self.store_rollback(&target, showing, is_automatic);
+    }
+
+    /// Like [`Operator::roll_back`], but the operator confirms, and the host learns of it at once.
+    pub(super) fn roll_back_carefully(&mut self, count: usize) {
+        let target = self.active().nth(count).expect("an earlier deploy").clone();
+        self.store_rollback(&target, self.showing(&target.edition, true), false);
+        self.deliver();
+        self.host.load_graph();
+    }
+
+    fn store_rollback(&mut self, target: &StoredDeploy, showing: Showing, is_automatic: bool) {
+        let rollback = Rollback { showing, is_automatic, highest: self.highest };
+        let mut taken_back = Vec::new();
+        for deploy in &mut self.store {
+            if deploy.id > target.id && deploy.rollback.is_none() {
+                deploy.rollback = Some(rollback.clone());
+                taken_back.push(deploy.name());
+            }
+        }
+
+        let Host { history, process, ledger, .. } = &self.host;
+        let history = history.after_rollback(
+            Some(target.name()),
+            taken_back,
+            &process.owners.graph,
+            ledger.basis.as_ref(),
+        );
+        self.dry_run(target, history);
     }
 
     fn publish(&mut self) {
@@ -219,6 +299,7 @@ impl Operator {
             .replace(Deploys::default().with(self.store.iter().map(|it| (it.id, it.record()))));
 
         self.host.history = Arc::new(selection.history(&host_name(), Some(&running)));
+        self.host.announced.append(&mut self.announced);
         self.host.known.clone_from(&self.store);
         self.host.deploy = newest;
     }

@@ -4,12 +4,17 @@
 //! 2. No `undocmd` runs without the consent that it needs.
 //! 3. Every departed resource ends undone, kept or visibly held.
 //! 4. With equal inputs, the preview and the outcome agree.
+//! 5. No state from before quorate returns unannounced.
+//! 6. Several rollbacks in a row end in the same state as one rollback to that deploy.
 
-use quorate::kind::ledger::{Entry, Fate, Reason, Revision};
+use std::collections::BTreeSet;
+
+use quorate::kind::ledger::{self, Entry, Fate, Reason, Revision};
 use quorate_resources::undo::{Effect, holds};
 
 use super::host::Host;
-use super::site::{COMMANDS, Object, object_of};
+use super::kinds::{ORIGINAL, State};
+use super::site::{COMMANDS, LOGIN_KEY, MEMBERSHIP, OBJECTS, Object, object_of};
 
 /// Where the entry of a command comes from.
 #[derive(Clone, Copy)]
@@ -49,6 +54,9 @@ impl Host {
     }
 
     pub(super) fn note_confirmation(&mut self, shown: &[u64]) {
+        // `quorate undo` shows what each undo would do.
+        let entries = shown.iter().map(|n| self.ledger.entries[n].clone());
+        self.announced.extend(self.forecast(entries.collect(), &self.deploy.edition));
         for n in shown.iter().filter(|n| self.ledger.entries[*n].is_waiting()) {
             self.ledger.provenance.entry(*n).and_modify(|it| it.is_allowed = true);
         }
@@ -68,11 +76,18 @@ impl Host {
         })
     }
 
+    fn is_claimed(&self, entry: &Entry) -> bool {
+        let object = object_of(&entry.owner.id());
+        let resource = self.deploy.edition.resource(object);
+        let undo = ledger::of(&entry.kind).expect("it has an undo");
+        self.deploy.edition.declared(self.traits).contains(&object)
+            && undo.claims(&resource.id, &resource.fields).contains(&entry.claim)
+    }
+
     /// Checks the first two promises, just before an undo.
     pub(super) fn check_undo(&self, entry: &Entry) {
         let object = object_of(&entry.owner.id());
-        let is_claimed = self.deploy.edition.declared(self.traits).contains(&object);
-        self.demand(!is_claimed, object, "is undone although the site declares it");
+        self.demand(!self.is_claimed(entry), object, "is undone although the site declares it");
 
         let faults = self.faults;
         let is_uncertain = faults.is_paused
@@ -98,22 +113,27 @@ impl Host {
         for entry in self.ledger.entries.values() {
             let object = object_of(&entry.owner.id());
             let is_final = match entry.fate {
-                Fate::Managed => declared.contains(&object),
+                Fate::Managed => self.is_claimed(entry),
                 Fate::Left => entry.deploy.iter().all(|it| !self.history.rolled_back.contains(it)),
                 Fate::Held(_) => {
                     explained.insert(object);
-                    !declared.contains(&object)
+                    !self.is_claimed(entry)
                 }
                 Fate::Due(_) | Fate::Done { .. } => false,
             };
             self.demand(is_final, object, &format!("stays {:?}", entry.fate));
         }
 
-        for object in &self.objects {
-            self.demand(explained.contains(object), *object, "is left behind without a word");
+        for object in OBJECTS.filter(|object| self.objects[*object] != self.past[*object]) {
+            // Removing a resource never gives an access back.
+            let is_revoked =
+                [LOGIN_KEY, MEMBERSHIP].contains(&object) && self.objects[object].is_none();
+            let is_explained = is_revoked || explained.contains(&object);
+            self.demand(is_explained, object, "is left behind without a word");
         }
-        for object in &declared {
-            self.demand(self.objects.contains(object), *object, "is declared, but missing");
+        for object in declared {
+            let is_as_declared = self.objects[object] == self.deploy.edition.wanted(object);
+            self.demand(is_as_declared, object, "is not as declared");
         }
         let undoer = &self.process.undoer;
         assert_eq!(
@@ -133,5 +153,32 @@ impl Host {
             (Vec::from_iter(waiting.map(|entry| (entry.n, entry.fate))), revision.ended.clone())
         };
         assert_eq!(undos(&preview), undos(outcome), "QUORATE_SEED={}: wrong preview", self.seed);
+    }
+
+    /// Checks the fifth promise, just before an undo gives its object the state `next`.
+    pub(super) fn check_return(&self, entry: &Entry, next: State) {
+        let object = object_of(&entry.owner.id());
+        if next != ORIGINAL || self.past[object] != ORIGINAL {
+            return;
+        }
+
+        // Whoever rolls back the deploy that has replaced a state asks for that state.
+        let replacer = self.known.iter().find(|it| Some(&it.id) == self.replaced_by.get(&object));
+        let is_taken_back = entry.fate == Fate::Due(Reason::Rollback)
+            && replacer.is_none_or(|deploy| deploy.rollback.is_some());
+        let is_expected = is_taken_back || self.announced.contains(&object);
+        self.demand(is_expected, object, "gets its past back unannounced");
+    }
+
+    /// Checks the sixth promise against a twin that has had the same deploys.
+    pub(super) fn check_same_state(&self, twin: &Host, forgotten: &BTreeSet<Object>) {
+        // `forget` leaves an object as it is, also when a rollback passes that deploy. And no
+        // rollback takes back a way into the host for which a held one has gone.
+        let exempt = &(forgotten | &self.guarded) | &twin.guarded;
+        for object in OBJECTS.filter(|object| !exempt.contains(object)) {
+            let [own, other] = [self, twin].map(|host| host.objects[object]);
+            let violation = format!("is {own:?} after one rollback, but {other:?} after several");
+            self.demand(own == other, object, &violation);
+        }
     }
 }

@@ -12,7 +12,9 @@ use quorate::kind::ledger::Basis;
 use quorate_base::spec::{UndoPolicy, UndoTerms, UndoWhen};
 use quorate_resources::undo::{InSource, LIMIT, Owners, SiteQueries};
 
-/// A file, or the data that a command creates.
+use super::kinds::{self, State};
+
+/// A file, the data that a command creates, or one of the objects below.
 pub(super) type Object = usize;
 
 /// The lockout guard holds the undo of this file unless the host has [`SPARE_KEY`].
@@ -23,26 +25,49 @@ const BY_FACT: Object = 2;
 pub(super) const COMMANDS: Range<Object> = 3..5;
 /// This command is declared only while the host has a label.
 const BY_LABEL: Object = 4;
+pub(super) const PACKAGE: Object = 5;
+pub(super) const SERVICE: Object = 6;
+pub(super) const LOGIN_KEY: Object = 7;
+/// Whether a user is in the group `sudo`. Two parts decide that, and a variant claims one or both.
+pub(super) const MEMBERSHIP: Object = 8;
 /// Files that come and go together.
-const MANY: Range<Object> = 5..6 + LIMIT;
+const MANY: Range<Object> = 9..10 + LIMIT;
+pub(super) const OBJECTS: Range<Object> = 0..MANY.end;
+/// How many variants a resource has. They ask for different states.
+const VARIANTS: usize = 3;
+const PUBLIC_KEY: &str =
+    "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8g";
 /// The role of all resources.
 const ROLE: &str = "role:app";
 
-/// Each object under two names.
-static RESOURCES: LazyLock<Vec<[Arc<Vertex>; 2]>> = LazyLock::new(|| {
-    (0..MANY.end).map(|object| ["a", "b"].map(|name| resource(object, name))).collect()
+/// Each object in each variant, under two names.
+static RESOURCES: LazyLock<Vec<[[Arc<Vertex>; 2]; VARIANTS]>> = LazyLock::new(|| {
+    let named = |object, variant| ["a", "b"].map(|name| resource(object, variant, name));
+    OBJECTS.map(|object| std::array::from_fn(|variant| named(object, variant))).collect()
 });
 
-fn resource(object: Object, name: &str) -> Arc<Vertex> {
+fn resource(object: Object, variant: usize, name: &str) -> Arc<Vertex> {
+    let value = variant + 1;
     let (kind, fields) = match object {
-        KEY | SPARE_KEY => ("file", format!("path: /authorized_keys{object}, content: x")),
+        KEY | SPARE_KEY => ("file", format!("path: /authorized_keys{object}, content: v{value}")),
         _ if COMMANDS.contains(&object) => {
             ("exec", format!("cmd: make {object}, undocmd: drop {object}"))
         }
-        _ => ("file", format!("path: /{object}, content: x")),
+        PACKAGE => ("pkg", format!("state: 1.{value}-1")),
+        SERVICE => ("svc", format!("state: {}", ["stopped", "running", "running"][variant])),
+        LOGIN_KEY => ("ssh:authorized_key", format!("user: ann, content: {PUBLIC_KEY}")),
+        MEMBERSHIP => {
+            let groups = ["[], membership: inclusive", "[sudo], membership: inclusive", "[sudo]"];
+            ("user", format!("groups: {}", groups[variant]))
+        }
+        _ => ("file", format!("path: /{object}, content: v{value}")),
     };
-    let text = format!("graph: g\nresources: {{{kind}: [{{name: {name}{object}, {fields}}}]}}");
-    let program = quorate::yaml::parse(&text).0.expect("a valid resource");
+
+    // The name of these resources is that of their object.
+    let name = if [PACKAGE, SERVICE, MEMBERSHIP].contains(&object) { "a" } else { name };
+    let text = format!("graph: g\nresources: {{'{kind}': [{{name: {name}{object}, {fields}}}]}}");
+    let (program, findings) = quorate::yaml::parse(&text);
+    let program = program.unwrap_or_else(|| panic!("{text}: {findings:?}"));
     let graph = compile(&program, &[]).expect("no cycle").graph;
     graph.vertices.into_values().next().expect("one resource")
 }
@@ -78,6 +103,7 @@ pub(super) struct Edition {
     graph: &'static str,
     /// Which of their two names the resources have.
     naming: usize,
+    variant: usize,
     has_empty_role: bool,
     pub(super) forgets: Option<Object>,
     pub(super) when: UndoWhen,
@@ -94,6 +120,7 @@ impl Edition {
             objects,
             graph: if dice.one_in(20) { "other" } else { "g" },
             naming: dice.index(2),
+            variant: dice.index(VARIANTS),
             has_empty_role: dice.one_in(20),
             forgets: dice.one_in(10).then(|| dice.index(MANY.start)),
             when: if dice.one_in(8) { UndoWhen::RolledBack } else { UndoWhen::Gone },
@@ -112,7 +139,16 @@ impl Edition {
     }
 
     pub(super) fn resource(&self, object: Object) -> &'static Arc<Vertex> {
-        &RESOURCES[object][self.naming]
+        &RESOURCES[object][self.variant][self.naming]
+    }
+
+    /// Whether it declares the user, with `membership: inclusive`.
+    pub(super) fn lists_all_groups(&self) -> bool {
+        !self.has_empty_role && self.objects.contains(&MEMBERSHIP) && self.variant < 2
+    }
+
+    pub(super) fn wanted(&self, object: Object) -> State {
+        kinds::wanted(object, self.variant)
     }
 
     pub(super) fn owners(&self, objects: &BTreeSet<Object>) -> Arc<Owners> {

@@ -84,6 +84,11 @@ impl Claim {
     pub(crate) fn path(&self) -> Option<&Path> {
         self.object.starts_with('/').then(|| Path::new(&self.object))
     }
+
+    /// Whether the part is a state of something other than a file. A command has no state.
+    pub(crate) fn is_property(&self) -> bool {
+        self.path().is_none() && self.aspect != Part::Result
+    }
 }
 
 /// How a part was before the agent managed it.
@@ -114,7 +119,7 @@ pub struct Entry {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub doubt: Option<Hold>,
     /// For an `undocmd`: see [`Entry::last_deploy`]. Otherwise it is set when the resource leaves,
-    /// to the number before that of the deploy which has removed it.
+    /// to the number before that of the deploy which has removed it, until `deploy` is rolled back.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub declared_by: Option<u64>,
     /// For an `undocmd`: whether `deploy` has only taken the entry over from a rolled-back deploy.

@@ -37,6 +37,7 @@ pub(crate) use self::entry::{Claim, fields_of, stored};
 pub use self::file::{Entries, Ledger, Revision, View};
 pub use self::forecast::{Passage, UndoForecast, UndoHarm};
 pub(crate) use self::needs::Needs;
+pub use self::past::{ObjectOrigin, returning};
 pub(crate) use self::profile::{Patience, Profile, Room, Stage};
 pub use self::recorder::{Describer, Recorder};
 pub(crate) use self::recorder::{Notes, record, record_lasting};
@@ -110,7 +111,7 @@ pub trait Undo: Debug + Sync {
 
     /// The state from before quorate that this change of an entry brings back, in a few words.
     fn returning(&self, entry: &Entry, verb: Verb) -> Option<String> {
-        past::returning(entry, verb)
+        past::old_state(entry, verb)
     }
 
     /// Whether the part may differ from its old state after its resource has left. The entry then
@@ -197,7 +198,7 @@ pub struct Job {
 pub(crate) type Verb = [&'static str; 2];
 pub(crate) const DELETE: Verb = ["delete", "deleted"];
 pub(crate) const REMOVE: Verb = ["remove", "removed"];
-pub(crate) const PUT_BACK: Verb = ["put back", "put back"];
+pub const PUT_BACK: Verb = ["put back", "put back"];
 
 /// The result of undoing one entry.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -6,8 +6,38 @@
 
 use super::{Claim, Effect, Entry, Fate, PUT_BACK, Part, Reason, Step, Verb};
 
+/// Where the object of an entry comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ObjectOrigin {
+    Found,
+    CreatedAndStays,
+    CreatedAndLeaves,
+}
+
+/// What comes back from before quorate with this effect of an entry.
+pub fn returning(
+    entry: &Entry,
+    effect: &Effect,
+    origin: impl FnOnce() -> ObjectOrigin,
+) -> Option<String> {
+    // A rollback is meant to bring things back, and a harmful effect has its own name.
+    let (Effect::Undone(verb) | Effect::Partly(verb, _)) = effect else { return None };
+    if entry.fate == Fate::Due(Reason::Rollback) {
+        return None;
+    }
+    let what = super::of(&entry.kind)?.returning(entry, *verb)?;
+
+    let has_past = match origin() {
+        ObjectOrigin::Found => true,
+        // An edit may have replaced a value of others in a file that the agent has created.
+        ObjectOrigin::CreatedAndStays => entry.claim.aspect.is_edit(),
+        ObjectOrigin::CreatedAndLeaves => false,
+    };
+    has_past.then_some(what)
+}
+
 /// The default of [`super::Undo::returning`].
-pub(super) fn returning(entry: &Entry, verb: Verb) -> Option<String> {
+pub(super) fn old_state(entry: &Entry, verb: Verb) -> Option<String> {
     // The old state `false` says that the agent has added something, such as a membership.
     if verb != PUT_BACK || entry.before == false {
         return None;
@@ -27,21 +57,14 @@ pub(super) fn returning(entry: &Entry, verb: Verb) -> Option<String> {
 }
 
 impl Step {
-    /// What comes back from before quorate with this effect of an entry.
-    pub(super) fn returning(&self, entry: &Entry, effect: &Effect) -> Option<String> {
-        // A rollback is meant to bring things back, and a harmful effect has its own name.
-        let (Effect::Undone(verb) | Effect::Partly(verb, _)) = effect else { return None };
-        if entry.fate == Fate::Due(Reason::Rollback) {
-            return None;
-        }
-        let what = super::of(&entry.kind)?.returning(entry, *verb)?;
-
-        // What the agent has created has no past. But an edit may have replaced a value of others
-        // in such a file, which counts for as long as the file stays.
-        let Claim { object, aspect } = &entry.claim;
+    pub(super) fn origin_of(&self, object: &str) -> ObjectOrigin {
         let existence = self.ledger.open(&Claim::new(object, Part::Existence));
-        let is_created = existence.is_some_and(|entry| entry.is_creation());
-        let has_past = !is_created || (aspect.is_edit() && !self.needs.is_leaving(object));
-        has_past.then_some(what)
+        if !existence.is_some_and(|entry| entry.is_creation()) {
+            ObjectOrigin::Found
+        } else if self.needs.is_leaving(object) {
+            ObjectOrigin::CreatedAndLeaves
+        } else {
+            ObjectOrigin::CreatedAndStays
+        }
     }
 }

@@ -162,7 +162,8 @@ impl Step {
         }
         match effect {
             Ok(effect) => {
-                if let Some(what) = self.returning(entry, &effect) {
+                let origin = || self.origin_of(&entry.claim.object);
+                if let Some(what) = super::returning(entry, &effect, origin) {
                     all.add_return(entry, what);
                 }
                 all.add(entry, effect);

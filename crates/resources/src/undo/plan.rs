@@ -56,8 +56,9 @@ pub(super) fn plan(
     let basis = conditions.basis(last);
     let before = last.unwrap_or(&basis);
     let is_new_site = before.site != basis.site;
+    let has_other_values = before.labels != basis.labels || before.facts != basis.facts;
     let mut deselected = Some(BTreeSet::new());
-    if is_new_site && (before.labels != basis.labels || before.facts != basis.facts) {
+    if is_new_site && has_other_values {
         deselected = site.deselected(before, &basis);
     }
     let site_explains_all = is_new_site && deselected.as_ref().is_some_and(BTreeSet::is_empty);
@@ -75,8 +76,18 @@ pub(super) fn plan(
     // An uncertain plan leaves entries open, and the next one must still see why they have left.
     if last.is_none() || now.certainty == Certainty::Full {
         plan.revision.basis = Some(basis);
+    } else if has_other_values && only_adds_resources(before, &basis, site) {
+        // If these values change back, their resources must leave in doubt too.
+        let Basis { labels, facts, .. } = basis.clone();
+        plan.revision.basis = Some(Basis { labels, facts, ..before.clone() });
     }
     plan
+}
+
+/// Whether the labels and facts of `now` select more resources than those of `last`, and no fewer.
+fn only_adds_resources(last: &Basis, now: &Basis, site: &dyn SiteQueries) -> bool {
+    site.deselected(last, now).is_some_and(|left| left.is_empty())
+        && site.deselected(now, last).is_some_and(|added| !added.is_empty())
 }
 
 fn fates(entries: &Entries, now: &Situation<'_>) -> Plan {
@@ -90,6 +101,7 @@ fn fates(entries: &Entries, now: &Situation<'_>) -> Plan {
     let mut handovers = Handovers::default();
     let mut gone = Vec::new();
     let mut moved = HashSet::new();
+    let mut resumed = HashSet::new();
 
     for entry in entries.values() {
         if entry.is_done() || now.owners.awaits_exports(&entry.owner) {
@@ -118,6 +130,7 @@ fn fates(entries: &Entries, now: &Situation<'_>) -> Plan {
             }),
             None => unclaimed(entry, now).map(|fate| plan.note_unclaimed(entry, fate, now)),
         };
+        let next = next.filter(|next| !is_superseded(entry, next, &mut resumed, now));
         match next {
             None => plan.revision.ended.push(entry.n),
             Some(next) if next == *entry => {}
@@ -138,6 +151,27 @@ fn fates(entries: &Entries, now: &Situation<'_>) -> Plan {
     plan
 }
 
+/// Whether an entry of a rolled-back deploy ends, because the part has an older one again. It could
+/// only bring back a state from between the two. `resumed` collects the claims of such older ones.
+fn is_superseded<'e>(
+    entry: &'e Entry,
+    next: &Entry,
+    resumed: &mut HashSet<&'e Claim>,
+    now: &Situation<'_>,
+) -> bool {
+    // The entries of a file are undone one after the other, because each knows what it has written.
+    if next.fate != Fate::Managed || !entry.claim.is_property() {
+        return false;
+    }
+    if resumed.contains(&entry.claim) && now.history.is_rolled_back(entry.deploy.as_ref()) {
+        return true;
+    }
+    if entry.fate != Fate::Managed {
+        resumed.insert(&entry.claim);
+    }
+    false
+}
+
 impl Plan {
     /// Notes what an entry without a claim waits for, and returns it with its new fate.
     fn note_unclaimed(&mut self, entry: &Entry, fate: Fate, now: &Situation<'_>) -> Entry {
@@ -148,8 +182,12 @@ impl Plan {
         }
 
         let mut next = Entry { fate, ..entry.clone() };
-        if entry.fate == Fate::Managed && fate != Fate::Managed && entry.owner.undocmd().is_none() {
-            next.declared_by = now.history.running.as_ref().map(|it| it.id.saturating_sub(1));
+        if entry.owner.undocmd().is_none() {
+            if now.history.is_rolled_back(entry.deploy.as_ref()) {
+                next.declared_by = None;
+            } else if entry.fate == Fate::Managed && fate != Fate::Managed {
+                next.declared_by = now.history.running.as_ref().map(|it| it.id.saturating_sub(1));
+            }
         }
         if entry.fate == Fate::Managed && fate == Fate::Left {
             next.doubt = now.doubt.filter(|it| matches!(it, Hold::Label | Hold::Input));
@@ -298,7 +336,9 @@ fn claimed(
     let is_over = entry.owner.removes
         && !ledger::removes(&vertex.fields)
         && !vertex.fields.contains_key(WAITS);
-    let has_left = entry.fate == Fate::Left && !is_taken_up_again(entry, history);
+    // If the deploy of an entry is rolled back, so is the one that has given it up.
+    let has_left =
+        entry.fate == Fate::Left && !is_rolled_back && !is_taken_up_again(entry, history);
     if has_left || (is_over && !is_rolled_back) {
         return may_roll_back.then(|| Entry { fate: Fate::Left, ..entry.clone() });
     }
@@ -330,7 +370,7 @@ fn is_taken_up_again(entry: &Entry, history: &History) -> bool {
     else {
         return false;
     };
-    entry.owner.gone
+    (entry.owner.gone || entry.claim.is_property())
         && history.has_returned()
         && !history.is_rolled_back(Some(first))
         && (first.id..=last).contains(&running.id)

@@ -44,12 +44,16 @@ pub(super) fn finished(
     revision
 }
 
+fn outlasts_resource(entry: &Entry) -> bool {
+    ledger::of(&entry.kind).is_some_and(|undo| undo.outlasts_resource(entry))
+}
+
 /// Whether only a rollback can restore the old state of an entry that is done.
 fn is_needed_by_rollback(entry: &Entry, history: &History) -> bool {
     let deploy = entry.deploy.as_ref();
-    ledger::of(&entry.kind).is_some_and(|undo| undo.outlasts_resource(entry))
-        && history.may_roll_back(deploy)
-        && !history.is_rolled_back(deploy)
+    // A rollback that has arrived after the undo has restored nothing yet.
+    let has_left_by_deploy = entry.declared_by.is_some() || !history.is_rolled_back(deploy);
+    outlasts_resource(entry) && history.may_roll_back(deploy) && has_left_by_deploy
 }
 
 /// Takes the new ways into the host out of their deploy, if a held one has gone for them. No
@@ -65,6 +69,8 @@ pub(super) fn protected_ways(
     let new =
         entries.values().filter(|it| it.fate == Fate::Managed && it.deploy.as_ref() == deploy);
     let ways = new.filter(|entry| entry.owner.gone && ledger::profile(entry).concerns_access);
+    // The rollback of a way that was there before closes nothing.
+    let ways = ways.filter(|entry| !outlasts_resource(entry));
     ways.map(|entry| Entry { deploy: None, ..entry.clone() }).collect()
 }
 

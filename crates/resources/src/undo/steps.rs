@@ -1,7 +1,7 @@
 //! Groups the entries of the ledger into steps: one resource `undo[KIND[NAME]]` for each resource.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -31,7 +31,15 @@ fn assigned<'e>(entries: &[&'e Entry]) -> Vec<(&'e str, &'e Entry)> {
         (Reverse(&it.claim.object), part.is_attribute(), *part == Part::Mode, Reverse(it.n))
     });
     let mut all: Vec<(&str, &Entry)> = Vec::with_capacity(entries.len());
+    let mut step_of_part = HashMap::new();
     for entry in entries {
+        // Two steps would have no order, so the entries of one part share the step of the newest.
+        if entry.claim.is_property() {
+            let own = entry.owner.resource.as_str();
+            all.push((*step_of_part.entry(&entry.claim).or_insert(own), entry));
+            continue;
+        }
+
         // An edit that has kept its file private may not be the last one to go.
         let aspect = &entry.claim.aspect;
         let is_outer = aspect.is_frame() || (aspect.is_attribute() && !entry.is_purpose_of_owner());

@@ -20,7 +20,7 @@ use super::{
     arrange, failing, revisions,
 };
 use crate::kind;
-use crate::ledger::{Basis, Entries, Fate, Report, Revision, UNDO, Verdict, View};
+use crate::ledger::{Basis, Entries, Entry, Fate, Report, Revision, UNDO, Verdict, View};
 use quorate_base::ident::ResourceId;
 
 /// A graph without undos, and the conditions under which the host runs it.
@@ -84,8 +84,9 @@ pub struct Undoer {
     successors: BTreeSet<ResourceId>,
     /// The resources for the next [`Effect::Record`].
     unrecorded: BTreeSet<ResourceId>,
-    /// Whether an operator has decided since the last [`Effect::Run`].
-    has_decision: bool,
+    /// Whether an operator or a rollback has made entries due since the last [`Effect::Run`]. Their
+    /// steps may have run already, and left them as they were.
+    repeats_steps: bool,
     /// Whether a new graph may have given an administrator another key.
     may_lift_lockout: bool,
     /// The entries that have got another try for that reason.
@@ -212,6 +213,10 @@ impl Undoer {
         self.progress.failing = ledger.basis.map(|it| it.failing.clone()).unwrap_or_default();
 
         let revision = std::mem::take(&mut plan.revision);
+        let is_due_again = |new: &Entry| {
+            new.is_due() && matches!(ledger.entries[&new.n].fate, Fate::Left | Fate::Held(_))
+        };
+        self.repeats_steps |= self.has_steps() && revision.changed.iter().any(is_due_again);
         let mut effects = reports(ledger.entries, &revision);
         effects.push(self.save(revision, AfterSave::Run(Box::new(plan))));
         effects
@@ -226,7 +231,7 @@ impl Undoer {
         // A successor may have been rejected while the undo of the old object was not due yet.
         let successors = arrangement.as_ref().map(Arrangement::successors).unwrap_or_default();
         let mut retry = &successors - &self.successors;
-        if std::mem::take(&mut self.has_decision) {
+        if std::mem::take(&mut self.repeats_steps) {
             let all = arrangement.iter().flat_map(|it| it.graph.vertices.keys());
             retry.extend(all.filter(|id| id.kind() == UNDO).chain(&successors).cloned());
         }
@@ -341,7 +346,7 @@ impl Undoer {
     }
 
     fn save_decision(&mut self, revision: Revision) -> Effect {
-        self.has_decision = true;
+        self.repeats_steps = true;
         self.progress.blocked.clear();
         self.save(revision, AfterSave::Plan)
     }

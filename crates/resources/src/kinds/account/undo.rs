@@ -12,7 +12,7 @@ use super::user::{Membership, Primary, Wanted};
 use super::{Plan, Step, TURN, run_all};
 use crate::kind::{Context, needs_root};
 use crate::ledger::{
-    self, Claim, Effect, Entry, Job, PUT_BACK, Part, Passage, Profile, Undo, UndoHarm,
+    self, Claim, Effect, Entry, Fate, Job, PUT_BACK, Part, Passage, Profile, Reason, Undo, UndoHarm,
 };
 use quorate_base::ident::{ResourceId, listed};
 use quorate_base::spec::Fields;
@@ -41,11 +41,33 @@ fn value(name: &str, part: &Part, database: &Database) -> Json {
 }
 
 pub(super) async fn record(name: &str, cx: &Context) -> Result<(), String> {
-    if cx.recorder.is_none() {
-        return Ok(());
-    }
+    let Some(recorder) = &cx.recorder else { return Ok(()) };
     let database = Database::read()?;
-    ledger::record(cx, |part| Some(value(name, part, &database))).await
+    let entry_of = |field: &str| recorder.entry(&Claim::new(object(name), Part::field(field)));
+    ledger::record(cx, |part| Some(old_value(part, value(name, part, &database), entry_of))).await
+}
+
+fn object(name: &str) -> String {
+    format!("the user {name}")
+}
+
+/// The old value for a new entry. Two parts decide one membership, and the undo of the other one
+/// may run before or after this resource. So the present value counts as it is after that undo.
+fn old_value(part: &Part, mut now: Json, entry_of: impl Fn(&str) -> Option<Entry>) -> Json {
+    let Part::Field(field) = part else { return now };
+    if let Json::Array(groups) = &mut now {
+        let is_given = |group: &str| {
+            entry_of(&format!("{MEMBER}{group}")).is_some_and(|entry| entry.before == false)
+        };
+        groups.retain(|group| !group.as_str().is_some_and(is_given));
+    } else if let Some(group) = field.strip_prefix(MEMBER)
+        && let Some(others) = entry_of(OTHERS)
+        && others.fate == Fate::Due(Reason::Rollback)
+        && others.before.as_array().is_some_and(|groups| groups.contains(&json!(group)))
+    {
+        return json!(true);
+    }
+    now
 }
 
 /// The steps that give a field its old value.
@@ -141,6 +163,13 @@ fn effect_of_staying(name: &str, database: &Database, job: &Job) -> Effect {
     }
 }
 
+/// Whether the site goes on declaring the user of this undo, with `membership: inclusive`.
+fn lists_all_groups(job: &Job) -> bool {
+    let id = job.entry.owner.id();
+    let declared = job.cx.in_graph.graph.fields_of(&id).map(|fields| Wanted::read(&id, fields));
+    matches!(declared, Some(Ok(Wanted { groups: Some(_), membership: Membership::Inclusive, .. })))
+}
+
 #[derive(Debug)]
 pub(super) struct Users;
 
@@ -158,7 +187,7 @@ impl Undo for Users {
             parts.extend(groups.iter().map(|group| Part::Field(format!("{MEMBER}{group}"))));
             parts.extend((membership == Membership::Inclusive).then(|| Part::field(OTHERS)));
         }
-        Claim::all(&format!("the user {}", id.name()), parts)
+        Claim::all(&object(id.name()), parts)
     }
 
     fn fields(&self) -> &'static [&'static str] {
@@ -235,8 +264,9 @@ impl Undo for Users {
                     if job.cx.in_graph.graph.fields_of(&id).is_some_and(ledger::removes) {
                         return Ok(Effect::Nothing);
                     }
-                    // The site has dropped the group in order to end this membership.
-                    if job.entry.before == true && !job.is_rollback() {
+                    // The site has dropped the group in order to end this membership. After a
+                    // rollback, a complete list of groups decides about it.
+                    if job.entry.before == true && (!job.is_rollback() || lists_all_groups(job)) {
                         return Ok(Effect::Nothing);
                     }
                     if !job.is_rollback() {
@@ -275,5 +305,36 @@ impl Undo for Users {
             run_all(&steps, &job.cx).await?;
         }
         Ok(Effect::Undone(verb).with_harm(harm))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ledger::Owner;
+
+    /// The old value of a field, beside one entry for another field.
+    fn beside(field: &str, now: Json, other: &str, before: Json, fate: Fate) -> Json {
+        let claim = Claim::new(object("ann"), Part::field(other));
+        let entry = Entry { fate, ..Entry::new("user", claim, before, Owner::default().into()) };
+        old_value(&Part::field(field), now, |asked| (asked == other).then(|| entry.clone()))
+    }
+
+    #[test]
+    fn group_that_the_agent_gave_is_no_old_group() {
+        let gone = Fate::Due(Reason::Gone);
+        let groups =
+            |before| beside(OTHERS, json!(["adm", "sudo"]), "member of sudo", before, gone);
+        assert_eq!(groups(json!(false)), json!(["adm"]));
+        assert_eq!(groups(json!(true)), json!(["adm", "sudo"]));
+    }
+
+    #[test]
+    fn group_that_a_rollback_returns_is_an_old_group() {
+        let member = |reason| {
+            beside("member of sudo", json!(false), OTHERS, json!(["sudo"]), Fate::Due(reason))
+        };
+        assert_eq!(member(Reason::Rollback), json!(true));
+        assert_eq!(member(Reason::Gone), json!(false));
     }
 }
