@@ -118,7 +118,9 @@ impl DryRun {
         let folder = Scratch(self.around.state_dir.join(SCRATCH));
         // Only one dry run is under way at a time, so this is the leftover of a killed agent.
         drop(tokio::fs::remove_dir_all(&folder.0).await);
-        Ok((Reader { storage: Storage::new(&folder.0), ..reader }, folder))
+        // The inputs have other places here, so the next deploy could not use these roles.
+        let compiled = Arc::new(reader.compiled_roles().into());
+        Ok((Reader { storage: Storage::new(&folder.0), compiled, ..reader }, folder))
     }
 
     /// Returns the differences of the files that the running graph manages, with their lines.

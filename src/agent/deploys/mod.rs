@@ -175,6 +175,7 @@ impl DeployFollower {
             host: settings.host.clone(),
             storage: Storage::new(state_dir),
             rules: rules.into(),
+            compiled: Arc::default(),
         };
         let (saves, saved) = watch::channel(reader.storage.running());
         let activity = watch::Sender::new(Activity::Busy);

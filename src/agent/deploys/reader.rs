@@ -19,7 +19,7 @@ use quorate_cluster::runtime::fault;
 use quorate_exchange::deploy::sealed::Sealed;
 use quorate_exchange::deploy::{DeployRecord, DeployedFiles, Directory, Input, RunningDeploy};
 use quorate_protocol::verdict::{WaitCause, WaitReason};
-use quorate_site::expand::{Roles, Source};
+use quorate_site::expand::{CompiledRoles, Source};
 
 /// A parsed graph file with its warnings, or the reason why it is rejected.
 type Loaded = Result<(ParsedFile, String), FileRefused>;
@@ -57,9 +57,15 @@ pub(in crate::agent) struct Reader {
     pub(super) storage: Storage,
     /// The extra collect rules from the local file given with `--collect`.
     pub(super) rules: Arc<[CollectRule]>,
+    /// The roles of the last site that was read.
+    pub(super) compiled: Arc<Mutex<CompiledRoles>>,
 }
 
 impl Reader {
+    pub(super) fn compiled_roles(&self) -> CompiledRoles {
+        self.compiled.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
     /// Loads a deploy from the state directory. The agent falls back to this deploy when it cannot
     /// use a newer one.
     pub(super) async fn stored(&self, deploy: Option<RunningDeploy>) -> Option<Prepared> {
@@ -157,7 +163,10 @@ impl Reader {
         let (loaded, inputs) = match site {
             Some((data, (name, text))) => {
                 let files = Arc::new(DeployedFiles::new(data.clone(), Box::new(place)));
-                let reading = Source::read(name, text, files, Roles::Used);
+                let mut compiled = self.compiled_roles();
+                let reading = Source::read_changed(name, text, files, &mut compiled);
+                *self.compiled.lock().unwrap_or_else(PoisonError::into_inner) = compiled;
+
                 let accepted = site::accept(reading, read::Destination::Log);
                 let loaded = accepted.map(|(source, warnings)| {
                     let secrets = Secrets::Sealed(Arc::new(Sealed::of(data)));

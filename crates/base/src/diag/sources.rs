@@ -24,8 +24,15 @@ impl Sources {
 
     /// Adds a file, and returns the offset at which its spans start.
     pub fn add(&mut self, name: &str, text: String) -> usize {
+        self.add_aligned(name, text, 1)
+    }
+
+    /// Like [`Sources::add`], but the offset is a multiple of `alignment`, which must not be 0.
+    #[doc(hidden)]
+    pub fn add_aligned(&mut self, name: &str, text: String, alignment: usize) -> usize {
         // The gap keeps the end of one file apart from the start of the next.
-        let start = self.0.last().map_or(0, |last| last.start + last.text.len() + 1);
+        let end = self.0.last().map_or(0, |last| last.start + last.text.len() + 1);
+        let start = end.next_multiple_of(alignment);
         self.0.push(File { name: name.to_owned(), text, start });
         start
     }

@@ -93,7 +93,8 @@ impl Reader<'_> {
         match self.puppet.nodes {
             Some((true, span)) => match self.files.locate(PUPPET) {
                 Ok(environment) => {
-                    self.roles[0].declarations.push(whole_catalog(&environment, span))
+                    let site = Arc::get_mut(&mut self.roles[0]).expect("only roles are shared");
+                    site.declarations.push(whole_catalog(&environment, span));
                 }
                 Err(why) => self.sink.add(Diagnostic::error(span, why)),
             },
@@ -141,7 +142,7 @@ impl Reader<'_> {
         name.clone_into(&mut role.name);
         role.class = Some(class);
         role.can_refresh = true;
-        self.roles.push(role);
+        self.roles.push(Arc::new(role));
         self.roles.len() - 1
     }
 }

@@ -2,6 +2,7 @@
 //! hosts have.
 
 use std::collections::{BTreeSet, HashSet};
+use std::sync::Arc;
 
 use super::Source;
 use super::declaration::{Body, Declaration, Open, Relation, What, field_of};
@@ -225,7 +226,7 @@ pub(super) struct Index {
 }
 
 impl Index {
-    pub(super) fn of(roles: &[Role]) -> Self {
+    pub(super) fn of(roles: &[Arc<Role>]) -> Self {
         let mut index = Index { exact: HashSet::new(), open: Vec::new() };
         for (at, role) in roles.iter().enumerate() {
             for pattern in role.declarations.iter().flat_map(patterns) {

@@ -7,6 +7,7 @@
 //! | file | for |
 //! |---|---|
 //! | `read`, `declaration`, `form` | compile the files, their declarations and their texts |
+//! | `reuse` | keeps the compiled roles that a deploy has not changed |
 //! | `variables`, `inherited` | compile the values of variables, overrides and parameters |
 //! | `template_choice` | compiles the files that a `template` with a template can name |
 //! | `secret_map` | the secrets that hold a map |
@@ -48,6 +49,7 @@ pub mod mcl;
 mod missing_files;
 mod patch;
 mod read;
+mod reuse;
 mod samples;
 mod secret_map;
 mod slips;
@@ -69,6 +71,8 @@ pub use self::explain::{ResourceStory, Step, Story, VariableStory};
 pub(crate) use self::fill::ansible_states;
 pub use self::read::role_of_path;
 pub use self::read::{ROLE_KEYS, SITE_KEYS};
+#[doc(hidden)]
+pub use self::reuse::CompiledRoles;
 pub use self::samples::{ExportOutline, SampleHosts};
 pub use self::secret_map::{outline_of_secret, values_of_secret};
 pub use self::survey::SurveyFinding;
@@ -176,7 +180,7 @@ pub struct Source {
     undo: undo_keys::SiteUndo,
     puppet: classes::SitePuppet,
     /// The first entry is the site itself.
-    roles: Arc<[read::Role]>,
+    roles: Arc<[Arc<read::Role>]>,
     /// Only edges need the index, so it is built on demand.
     ends: LazyLock<ends::Index, Box<dyn FnOnce() -> ends::Index + Send>>,
 }

@@ -9,6 +9,7 @@ use super::declaration::Declaration;
 use super::ends::Index;
 use super::form::{Frame, node};
 use super::hosts::Groups;
+use super::reuse::Reuse;
 use super::undo_keys::{self, GONE, SiteUndo};
 use super::values::{Override, Variables};
 use super::{Files, OUTPUT, Reading, Roles, Source, missing_files};
@@ -97,14 +98,15 @@ pub(super) struct Reader<'a> {
     pub(super) needs: BTreeSet<Ability>,
     pub(super) undo: SiteUndo,
     pub(super) puppet: super::classes::SitePuppet,
-    pub(super) roles: Vec<Role>,
+    pub(super) roles: Vec<Arc<Role>>,
     /// The index of each role in `roles`. `None` if its file is unusable.
-    known_roles: BTreeMap<String, Option<usize>>,
+    pub(super) known_roles: BTreeMap<String, Option<usize>>,
     /// The roles whose files are being read.
-    open_roles: Vec<String>,
+    pub(super) open_roles: Vec<String>,
     /// The span of the whole text of each file that was read.
-    texts: BTreeMap<String, Span>,
+    pub(super) texts: BTreeMap<String, Span>,
     pub(super) paths: BTreeSet<String>,
+    pub(super) reuse: Option<Reuse<'a>>,
 }
 
 impl Source {
@@ -113,8 +115,7 @@ impl Source {
     pub fn read(name: &str, text: String, files: Arc<dyn Files>, roles: Roles) -> Reading {
         let mut reader = Reader::new(&*files);
         reader.reads_sources = roles == Roles::All;
-        let span = reader.add(name, text);
-        let site = reader.parse(span).and_then(|root| reader.site(&root, roles));
+        let site = reader.graph_file(name, text, roles);
         reader.finish(site, files.clone())
     }
 }
@@ -139,11 +140,12 @@ impl<'a> Reader<'a> {
             needs: BTreeSet::new(),
             undo: SiteUndo::default(),
             puppet: Default::default(),
-            roles: vec![Role::default()],
+            roles: vec![Arc::default()],
             known_roles: BTreeMap::new(),
             open_roles: Vec::new(),
             texts: BTreeMap::new(),
             paths: BTreeSet::new(),
+            reuse: None,
         }
     }
 
@@ -155,7 +157,7 @@ impl<'a> Reader<'a> {
     ) -> Reading {
         let Reader { host_terms, needs_defaults, needs, export_mistakes, .. } = self;
         let Reader { dialect, sources, mut sink, groups, undo, puppet, roles, paths, .. } = self;
-        let (sources, roles) = (Arc::new(sources), Arc::<[Role]>::from(roles));
+        let (sources, roles) = (Arc::new(sources), Arc::<[Arc<Role>]>::from(roles));
         let mut source = site.filter(|_| sink.errors == 0).map(|(name, variables, overrides)| {
             let (sources, indexed) = (sources.clone(), roles.clone());
             let ends = LazyLock::new(Box::new(move || Index::of(&indexed)) as Box<_>);
@@ -237,7 +239,8 @@ fn shift_node(node: &mut Rc<Node>, by: usize) {
 impl Reader<'_> {
     fn add(&mut self, path: &str, text: String) -> Span {
         let length = text.len();
-        let start = self.sources.add(&self.files.shown(path), text);
+        let alignment = self.reuse.as_mut().map_or(1, |reuse| reuse.alignment(path));
+        let start = self.sources.add_aligned(&self.files.shown(path), text, alignment);
         let span = Span { start, end: start + length, line: 1, column: 1 };
         self.texts.insert(path.to_owned(), span);
         span
@@ -316,9 +319,17 @@ impl Reader<'_> {
     }
 
     pub(super) fn try_load(&mut self, path: &str) -> Result<Span, String> {
-        if let Some(span) = self.texts.get(path) {
-            return Ok(*span);
+        let span = match self.texts.get(path) {
+            Some(span) => *span,
+            None => self.read_text(path)?,
+        };
+        if let Some(reuse) = &mut self.reuse {
+            reuse.note_text(path, span);
         }
+        Ok(span)
+    }
+
+    fn read_text(&mut self, path: &str) -> Result<Span, String> {
         self.paths.insert(path.to_owned());
         let why = match String::from_utf8(self.files.read(path)?) {
             Ok(text) if text.len() <= TEXT_BYTES_MAX => return Ok(self.add(path, text)),
@@ -372,6 +383,18 @@ impl Reader<'_> {
         }
     }
 
+    /// Compiles the graph file and its roles. Returns the name, the variables and the overrides.
+    pub(super) fn graph_file(
+        &mut self,
+        name: &str,
+        text: String,
+        roles: Roles,
+    ) -> Option<(String, Variables, Vec<Override>)> {
+        let span = self.add(name, text);
+        let root = self.parse(span)?;
+        self.site(&root, roles)
+    }
+
     fn site(&mut self, root: &Node, roles: Roles) -> Option<(String, Variables, Vec<Override>)> {
         let entries = expect::map(root, "a site", "with `language: 3`", &mut self.sink)?;
         let language = find(entries, "language").map_or(root, |value| value);
@@ -408,7 +431,8 @@ impl Reader<'_> {
         }
         self.site_puppet(entries);
         let (variables, mut overrides) = self.site_variables(entries)?;
-        self.roles[0] = self.body(Role::default(), entries);
+        self.compare_outline();
+        self.roles[0] = Arc::new(self.body(Role::default(), entries));
         self.node_blocks(language.span);
         // The agent reads no unused role, so such a role must not decide this.
         self.mark_secret_maps(&variables, &mut overrides);
@@ -467,19 +491,23 @@ impl Reader<'_> {
         index.flatten()
     }
 
-    fn role_of_file(&mut self, name: &str, named: Span) -> Option<Role> {
-        let [path, script] = role_files(name);
+    fn role_of_file(&mut self, name: &str, named: Span) -> Option<Arc<Role>> {
         let names = self.files.roles();
         if !names.iter().any(|known| known == name) {
             // A watching agent then notices when the role is created.
             if !name.contains('/') && !name.starts_with('.') {
-                drop([&path, &script].map(|path| self.files.read(path)));
+                drop(role_files(name).map(|path| self.files.read(&path)));
             }
             let found = known("role", name, names.iter().map(String::as_str)).err()?;
             let help = missing_files::help_for_role(name, self.files).or(found.help);
             self.sink.add(Diagnostic { span: named, help, ..found });
             return None;
         }
+        self.reuse_or_compile(name, named)
+    }
+
+    pub(super) fn compile_role(&mut self, name: &str, named: Span) -> Option<Role> {
+        let [path, script] = role_files(name);
         let folder = format!("roles/{name}/");
         let code = self.files.read(&script).ok();
         let has_script = code.is_some();

@@ -104,7 +104,7 @@ impl Source {
         let mut reader = Reader::new(&*files);
         reader.dialect = Dialect::Site3;
         let main = main.map_or_else(|| reader.metadata("").main, str::to_owned);
-        reader.roles[0] = reader.mcl_role(Role::default(), &main)?;
+        reader.roles[0] = Arc::new(reader.mcl_role(Role::default(), &main)?);
         Ok(reader.finish(Some((name.to_owned(), BTreeMap::new(), Vec::new())), files.clone()))
     }
 
