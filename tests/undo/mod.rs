@@ -5,6 +5,7 @@ mod gone;
 mod held;
 mod last;
 mod others;
+mod settled;
 mod swap;
 mod tasks;
 mod validate;

@@ -97,8 +97,13 @@ impl Agent {
         let site =
             HostSite { source: self.desired.source(), me: &self.desired.inputs().me, state_dir };
         let undoer = &mut self.undos.undoer;
-        let mut others = Vec::new();
+        if let Some(settlement) = safeguards.ledger.settlement()
+            && let Some(effects) = undoer.step_unread(&settlement, &event)
+        {
+            return effects;
+        }
 
+        let mut others = Vec::new();
         loop {
             let saved = safeguards.ledger.decide(|view| {
                 for effect in undoer.step(view, &site, event) {
@@ -244,6 +249,11 @@ impl Agent {
         if self.undos.undoer.has_steps() {
             self.decide_and_save(Event::Stopping(self.run_results()));
         }
+
+        let source = self.desired.source();
+        let site = HostSite { source, me: &self.desired.inputs().me, state_dir: &self.state_dir };
+        let undoer = &mut self.undos.undoer;
+        self.executor.safeguards.ledger.note_settlement(|view| undoer.settlement(view, &site));
     }
 
     /// The undos that are held, or have not succeeded yet.

@@ -10,18 +10,18 @@ use quorate::graph::{Graph, Vertex};
 use quorate::ident::ResourceId;
 use quorate::kind::ledger::{
     self, Basis, Entries, Entry, Fate, Hold, Ledger, ObjectOrigin, Owner, Part, Reason, Revision,
-    UNDO, Verdict, View,
+    Settlement, UNDO, Verdict, View,
 };
 use quorate::spec::Value;
 use quorate_base::spec::UndoWhen;
 use quorate_resources::undo::{
-    Conditions, Effect, Event, History, Inputs, Owners, RunResults, Supply, Undoer,
+    Conditions, Effect, Event, History, Inputs, Owners, Plan, RunResults, Supply, Undoer,
 };
 use serde_json::json;
 
 use super::kinds::{self, ORIGINAL, State};
 use super::operator::StoredDeploy;
-use super::promise::Provenance;
+use super::promise::{Provenance, check_same_plan, check_settled};
 use super::site::{COMMANDS, Edition, KEY, OBJECTS, Object, PACKAGE, SPARE_KEY, Traits, object_of};
 
 /// A host that needs more runs than this after one change does not come to rest.
@@ -57,6 +57,21 @@ pub(super) struct SimulatedLedger {
     /// What the promise knows about each entry. The `Undoer` does not see this.
     pub(super) provenance: BTreeMap<u64, Provenance>,
     generation: u64,
+    /// What a stopping agent has noted, until the next write.
+    settlement: Option<Settlement>,
+}
+
+impl SimulatedLedger {
+    fn view<'a>(&'a self, handle: &'a Arc<Ledger>) -> View<'a> {
+        static NO_RETURNS: BTreeMap<String, u32> = BTreeMap::new();
+        View {
+            entries: &self.entries,
+            basis: self.basis.as_ref(),
+            generation: self.generation,
+            returns: &NO_RETURNS,
+            for_steps: handle,
+        }
+    }
 }
 
 /// All that a crash loses, besides the unsaved part of the ledger.
@@ -69,6 +84,8 @@ pub(super) struct Process {
     results: BTreeMap<ResourceId, bool>,
     /// Whether anything has happened since the last [`Event::Idle`].
     needs_review: bool,
+    /// The settlement of the ledger, until something needs all entries.
+    unread: Option<Settlement>,
 }
 
 struct Crash;
@@ -236,7 +253,14 @@ impl Host {
     }
 
     pub(super) fn restart(&mut self) {
-        self.feed(Event::Stopping(self.run_results()));
+        if self.process.undoer.has_steps() {
+            self.feed(Event::Stopping(self.run_results()));
+        }
+        if self.process.unread.is_none() && self.outdated_file.is_none() {
+            let view = self.ledger.view(&self.handle);
+            let settlement = self.process.undoer.settlement(view, &self.deploy.edition);
+            self.ledger.settlement = settlement.or(self.ledger.settlement.take());
+        }
         self.start();
     }
 
@@ -246,6 +270,7 @@ impl Host {
         if let Some(file) = self.outdated_file.take() {
             self.ledger = file;
         }
+        self.process.unread.clone_from(&self.ledger.settlement);
         self.load_graph();
     }
 
@@ -259,15 +284,31 @@ impl Host {
         }
     }
 
+    fn whole_plan(&self) -> Plan {
+        let SimulatedLedger { entries, basis, .. } = &self.ledger;
+        Undoer::preview(entries, basis.as_ref(), &self.inputs(), &self.deploy.edition)
+    }
+
     fn carry_out(&mut self, event: Event) -> Result<(), Crash> {
-        let view = View {
-            entries: &self.ledger.entries,
-            basis: self.ledger.basis.as_ref(),
-            generation: self.ledger.generation,
-            returns: &BTreeMap::new(),
-            for_steps: &self.handle,
+        let whole = self.whole_plan();
+        let Process { undoer, unread, .. } = &mut self.process;
+        let effects = match unread.as_ref().and_then(|it| undoer.step_unread(it, &event)) {
+            Some(effects) => {
+                check_settled(&whole, &self.ledger.entries, self.ledger.basis.as_ref(), self.seed);
+                effects
+            }
+            None => {
+                *unread = None;
+                let plans =
+                    matches!(event, Event::Graph { .. } | Event::Changed(_) | Event::Saved(_));
+                let effects =
+                    undoer.step(self.ledger.view(&self.handle), &self.deploy.edition, event);
+                if plans && let Some(Effect::Save(revision)) = effects.last() {
+                    check_same_plan(revision, &whole, self.seed);
+                }
+                effects
+            }
         };
-        let effects = self.process.undoer.step(view, &self.deploy.edition, event);
         self.check_preview(&effects);
 
         for effect in effects {
@@ -298,6 +339,11 @@ impl Host {
             self.outdated_file = Some(self.ledger.clone());
         }
 
+        self.process.unread = None;
+        let has_new_basis = basis.is_some() && basis != self.ledger.basis;
+        if has_new_basis || !changed.is_empty() || !ended.is_empty() {
+            self.ledger.settlement = None;
+        }
         self.ledger.generation += (changed.len() + ended.len()) as u64;
         for entry in changed {
             self.trace(format_args!(
@@ -312,7 +358,8 @@ impl Host {
             if let Fate::Held(hold) = entry.fate {
                 self.holds.insert(format!("{hold:?}"));
             }
-            if entry.deploy.is_none() {
+            // A key from before needs no guard, because its rollback closes nothing.
+            if entry.deploy.is_none() && !entry.before["line"].is_string() {
                 self.guarded.insert(object_of(&entry.owner.id()));
             }
             self.ledger.entries.insert(entry.n, entry);
@@ -397,7 +444,11 @@ impl Host {
             return Ok(false);
         }
 
+        // A real file records nothing in this case.
+        let is_settled = self.process.unread.is_some() && self.objects[object] == wanted;
         let entry = self.record(vertex, wanted);
+        self.demand(!is_settled || self.process.unread.is_some(), object, "lacks an entry");
+
         let has_never_succeeded = entry.before["succeeded"] == false;
         if self.objects[object] == wanted && !has_never_succeeded {
             return Ok(true);

@@ -3,7 +3,7 @@
 //!
 //! `operator` deploys the editions of `site`, rolls them back, and causes faults. `host` carries
 //! out the effects, and can crash between any two. `kinds` models the objects, and `promise` has
-//! what must hold.
+//! what must hold. `short_ways` has real sites in place of the editions.
 //!
 //! `QUORATE_SEEDS=N` tries N seeds, and `QUORATE_SEED=N` repeats one.
 
@@ -11,6 +11,7 @@ mod host;
 mod kinds;
 mod operator;
 mod promise;
+mod short_ways;
 mod site;
 
 use std::collections::BTreeSet;
@@ -74,9 +75,9 @@ fn simulate_twins(seed: u64, is_traced: bool) {
 }
 
 /// Calls `simulate` with each seed, and with whether to print its steps.
-fn for_each_seed(simulate: impl Fn(u64, bool)) {
+fn for_each_seed(usual_count: u64, simulate: impl Fn(u64, bool)) {
     let first = asked("QUORATE_SEED");
-    let count = asked("QUORATE_SEEDS").unwrap_or(if first.is_some() { 1 } else { SEEDS });
+    let count = asked("QUORATE_SEEDS").unwrap_or(if first.is_some() { 1 } else { usual_count });
     for seed in (first.unwrap_or_else(dice::seed_offset)..).take(count as usize) {
         simulate(seed, count == 1);
     }
@@ -85,13 +86,13 @@ fn for_each_seed(simulate: impl Fn(u64, bool)) {
 // tier: repeat with QUORATE_SEEDS=2000
 #[test]
 fn only_departed_resources_are_undone_with_consent() {
-    for_each_seed(|seed, is_traced| drop(simulate(seed, is_traced)));
+    for_each_seed(SEEDS, |seed, is_traced| drop(simulate(seed, is_traced)));
 }
 
 // tier: repeat with QUORATE_SEEDS=2000
 #[test]
 fn path_to_a_deploy_does_not_change_the_result() {
-    for_each_seed(simulate_twins);
+    for_each_seed(SEEDS, simulate_twins);
 }
 
 /// A host that follows deploys has no graph file that could be empty.

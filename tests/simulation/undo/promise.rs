@@ -6,11 +6,12 @@
 //! 4. With equal inputs, the preview and the outcome agree.
 //! 5. No state from before quorate returns unannounced.
 //! 6. Several rollbacks in a row end in the same state as one rollback to that deploy.
+//! 7. A plan that takes a short way has the result of the whole plan.
 
 use std::collections::BTreeSet;
 
-use quorate::kind::ledger::{self, Entry, Fate, Reason, Revision};
-use quorate_resources::undo::{Effect, holds};
+use quorate::kind::ledger::{self, Basis, Entries, Entry, Fate, Reason, Revision};
+use quorate_resources::undo::{Effect, Plan, holds};
 
 use super::host::Host;
 use super::kinds::{ORIGINAL, State};
@@ -27,9 +28,29 @@ pub(super) struct Provenance {
     is_allowed: bool,
 }
 
+/// Checks the seventh promise for a plan that has skipped the plain entries.
+pub(super) fn check_same_plan(short: &Revision, whole: &Plan, seed: u64) {
+    let Revision { changed, ended, basis } = &whole.revision;
+    assert_eq!(
+        (&short.changed, &short.ended, &short.basis),
+        (changed, ended, basis),
+        "QUORATE_SEED={seed}: the short plan is wrong"
+    );
+}
+
+/// Checks the seventh promise for a ledger that stays unread.
+pub(super) fn check_settled(whole: &Plan, entries: &Entries, basis: Option<&Basis>, seed: u64) {
+    let Plan { revision, is_undecided, held, .. } = whole;
+    let has_work = *is_undecided || !held.is_empty() || entries.values().any(Entry::is_waiting);
+    let has_changes = !revision.changed.is_empty()
+        || !revision.ended.is_empty()
+        || revision.basis.as_ref().is_some_and(|new| Some(new) != basis);
+    assert!(!has_work && !has_changes, "QUORATE_SEED={seed}: the ledger is not settled");
+}
+
 impl Host {
     #[track_caller]
-    fn demand(&self, holds: bool, object: Object, violation: &str) {
+    pub(super) fn demand(&self, holds: bool, object: Object, violation: &str) {
         assert!(holds, "QUORATE_SEED={}: object {object} {violation}", self.seed);
     }
 

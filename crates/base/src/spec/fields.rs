@@ -16,7 +16,7 @@ type Field = (Cow<'static, str>, Value);
 /// The fields of a resource, sorted by name. Absent fields, and those that are null in the file,
 /// are not included. Clones share their data until one of them is modified. This saves memory,
 /// because the parsed program and the graph both hold the fields of up to ten thousand resources.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Fields(Arc<Vec<Field>>);
 
 /// An empty list of fields. All resources without fields share this one allocation.

@@ -176,6 +176,20 @@ impl Graph {
         }
     }
 
+    /// The vertices that `other` lacks, or has in another form.
+    pub(crate) fn differing_from<'a>(
+        &'a self,
+        other: &'a Graph,
+    ) -> impl Iterator<Item = &'a ResourceId> {
+        // Both maps are sorted, so one pass finds all pairs.
+        let mut others = other.vertices.iter().peekable();
+        self.vertices.iter().filter_map(move |(id, vertex)| {
+            while others.next_if(|(earlier, _)| *earlier < id).is_some() {}
+            let is_same = others.next_if(|(_, twin)| *twin == vertex).is_some();
+            (!is_same).then_some(id)
+        })
+    }
+
     /// Adds a resource that the agent has derived.
     pub(crate) fn add(&mut self, id: ResourceId, fields: Fields, resource: Arc<dyn Resource>) {
         let (meta, receives) = Default::default();

@@ -92,7 +92,7 @@ impl Claim {
 }
 
 /// How a part was before the agent managed it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Entry {
     /// A later entry has a higher number. A later line with the same number replaces this one.
     pub n: u64,
@@ -227,7 +227,7 @@ impl Entry {
 }
 
 /// A deploy. A restored store can use a number again, so the digest belongs to it.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Deploy {
     pub(crate) id: u64,
     /// The first digits of its SHA-256.
@@ -241,7 +241,7 @@ impl Deploy {
 }
 
 /// Where an entry stands.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Fate {
     /// A resource claims the part.
@@ -257,7 +257,7 @@ pub enum Fate {
 }
 
 /// Why an entry is undone.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Reason {
     Gone,
@@ -267,7 +267,7 @@ pub enum Reason {
 }
 
 /// Why an undo waits for an operator.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "kebab-case")]
 pub enum Hold {
     #[error("too many resources have left at once")]
@@ -295,7 +295,7 @@ pub enum Hold {
 }
 
 /// The resource that has claimed a part last.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Owner {
     /// `KIND[NAME]`.
     pub resource: String,

@@ -17,6 +17,7 @@ use thiserror::Error;
 
 use super::format::{Line, LineReader, lines_of, push_line};
 use super::replacement::Asides;
+use super::settled::{self, SettledFile, Settlement};
 use super::{Basis, Claim, Entry, Fate, Report};
 use crate::machine::atomic_write::reason;
 use quorate_base::collections::QuickHash;
@@ -77,6 +78,8 @@ pub struct Ledger {
 
 #[derive(Default)]
 struct Book {
+    /// The file, for as long as nobody has needed all its entries. The other fields are then empty.
+    unread: Option<SettledFile>,
     entries: Entries,
     /// The numbers of the open entries, each after the hash of its claim.
     open: BTreeSet<(u64, u64)>,
@@ -163,31 +166,38 @@ impl Ledger {
     /// Reads the ledger. A damaged one moves to `archive/` with its originals.
     pub fn read(state_dir: &Path) -> io::Result<Ledger> {
         let ledger = Ledger::empty(state_dir);
-        let path = ledger.folder.join(FILE);
-        let bytes = match fs::read(&path) {
-            Err(error) if crate::machine::directory::missing(&error) => return Ok(ledger),
-            read => read.ok(),
+        let book = match fs::read(ledger.folder.join(FILE)).map(SettledFile::recognise) {
+            Ok(Ok(file)) => Book { unread: Some(file), ..Book::default() },
+            Ok(Err(bytes)) => ledger.load(Some(&bytes))?,
+            Err(error) if crate::machine::directory::missing(&error) => Book::default(),
+            Err(_) => ledger.load(None)?,
         };
-        let Some(mut book) = bytes.as_deref().and_then(Book::parse) else {
-            let archive = ledger.archive(state_dir)?;
+        *ledger.lock_unread() = book;
+        Ok(ledger)
+    }
+
+    /// Parses the file, and deletes the originals without an entry. `None` if it cannot be read.
+    fn load(&self, bytes: Option<&[u8]>) -> io::Result<Book> {
+        let Some(mut book) = bytes.and_then(Book::parse) else {
+            let archive = self.archive()?;
             tracing::warn!(
                 archive = %archive.display(),
                 "the ledger is damaged, so earlier changes will not be undone"
             );
-            return Ok(ledger);
+            return Ok(Book::default());
         };
-        book.log = Log::resume(&path, &bytes.unwrap_or_default());
-        for found in fs::read_dir(ledger.folder.join(CONTENT)).into_iter().flatten().flatten() {
+        book.log = Log::resume(&self.folder.join(FILE), bytes.unwrap_or_default());
+        for found in fs::read_dir(self.folder.join(CONTENT)).into_iter().flatten().flatten() {
             let n = found.file_name().to_str().and_then(|name| name.parse().ok());
             if n.is_none_or(|n| !book.entries.contains_key(&n)) {
                 drop(fs::remove_file(found.path()));
             }
         }
-        *ledger.lock() = book;
-        Ok(ledger)
+        Ok(book)
     }
 
-    fn archive(&self, state_dir: &Path) -> io::Result<PathBuf> {
+    fn archive(&self) -> io::Result<PathBuf> {
+        let state_dir = self.folder.parent().unwrap_or(&self.folder);
         let mut names = (1..u32::MAX).map(|n| state_dir.join(format!("archive/undo-{n}")));
         let archive = names.find(|path| !path.exists()).unwrap_or_default();
         DirBuilder::new().recursive(true).mode(0o700).create(&archive)?;
@@ -205,8 +215,32 @@ impl Ledger {
         state_dir.join(FOLDER).join(CONTENT).join(n.to_string())
     }
 
-    fn lock(&self) -> MutexGuard<'_, Book> {
+    fn lock_unread(&self) -> MutexGuard<'_, Book> {
         self.book.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Locks the book, with all its entries.
+    fn lock(&self) -> MutexGuard<'_, Book> {
+        let mut book = self.lock_unread();
+        if let Some(file) = book.unread.take() {
+            // Only a damaged file causes an error, and the digest has ruled that out.
+            *book = self.load(Some(&file.bytes)).unwrap_or_default();
+        }
+        book
+    }
+
+    fn view<'a>(
+        self: &'a Arc<Self>,
+        book: &'a Book,
+        returns: &'a BTreeMap<String, u32>,
+    ) -> View<'a> {
+        View {
+            entries: &book.entries,
+            basis: book.basis.as_ref(),
+            generation: book.generation,
+            returns,
+            for_steps: self,
+        }
     }
 
     fn unwritable(&self, error: io::Error) -> Unwritable {
@@ -232,7 +266,36 @@ impl Ledger {
 
     /// The open entry of a part.
     pub(super) fn open(&self, claim: &Claim) -> Option<Entry> {
-        self.lock().open(claim).cloned()
+        let book = self.lock_unread();
+        match &book.unread {
+            Some(file) => file.open(claim),
+            None => book.open(claim).cloned(),
+        }
+    }
+
+    /// What the last agent has settled, for as long as nobody has needed all entries.
+    pub fn settlement(&self) -> Option<Settlement> {
+        Some(self.lock_unread().unread.as_ref()?.settlement.clone())
+    }
+
+    /// Whether the resources have made their entries for this object under the last agent, and are
+    /// still the same. A plan for any other graph reads all entries before its resources run.
+    pub(crate) fn has_settled(&self, object: &str) -> bool {
+        self.lock_unread().unread.as_ref().is_some_and(|file| file.has_object(object))
+    }
+
+    /// Writes the file anew with the settlement that `find` gives. Call this after the last run.
+    pub fn note_settlement(self: &Arc<Self>, find: impl FnOnce(View<'_>) -> Option<Settlement>) {
+        let mut book = self.lock_unread();
+        if book.unread.is_some() || book.entries.is_empty() {
+            return;
+        }
+        let Some(settlement) = find(self.view(&book, &self.asides.returns())) else { return };
+
+        // After an error, the old file stays, and the next agent reads all of it.
+        let bytes = settled::file_of(&book.entries, settlement);
+        drop(state_file::write_durably(&self.folder.join(FILE), &bytes));
+        book.log = Log::default();
     }
 
     /// Applies the changes that `decide` makes of the entries. They hold in memory even if the file
@@ -249,13 +312,7 @@ impl Ledger {
         decide: impl FnOnce(View<'_>) -> Option<Revision>,
     ) -> Option<Result<(), Unwritable>> {
         let book = self.lock();
-        let revision = decide(View {
-            entries: &book.entries,
-            basis: book.basis.as_ref(),
-            generation: book.generation,
-            returns: &self.asides.returns(),
-            for_steps: self,
-        })?;
+        let revision = decide(self.view(&book, &self.asides.returns()))?;
         Some(self.save(book, revision))
     }
 

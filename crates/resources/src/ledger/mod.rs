@@ -6,7 +6,7 @@
 //! from the `profile` that the kind gives. An undo spares what `needs` finds. An object that is in
 //! the way of a new resource goes and returns in a `replacement`. An old line or setting gives
 //! way to a new one in a single write, the `swap`. A dry run of a step gives a `forecast`,
-//! which names the `past` that returns.
+//! which names the `past` that returns. A `settled` file is read only as far as necessary.
 //!
 //! An undo is not always the exact reverse. That of a created user also takes its groups away, and
 //! that of a package leaves its dependencies installed.
@@ -21,6 +21,7 @@ mod past;
 mod profile;
 mod recorder;
 mod replacement;
+mod settled;
 mod shared_owner;
 mod step;
 mod swap;
@@ -43,6 +44,7 @@ pub use self::recorder::{Describer, Recorder};
 pub(crate) use self::recorder::{Notes, record, record_lasting};
 pub use self::replacement::Replacement;
 pub(crate) use self::replacement::{Hindrance, Obstacles};
+pub use self::settled::Settlement;
 pub use self::shared_owner::SharedOwner;
 pub(crate) use self::step::Refusal;
 pub use self::step::{Report, SECRET, Step, UNDO, Verdict};

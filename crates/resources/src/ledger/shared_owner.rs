@@ -1,6 +1,7 @@
 //! Lets all entries of a resource share one description of it. A copied directory has entries
 //! for each of its paths.
 
+use std::hash::{Hash, Hasher};
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 
@@ -52,6 +53,12 @@ impl PartialEq for SharedOwner {
 }
 
 impl Eq for SharedOwner {}
+
+impl Hash for SharedOwner {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        self.0.owner.hash(hasher);
+    }
+}
 
 impl Serialize for SharedOwner {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {

@@ -5,12 +5,14 @@
 //! fate, and `consent` holds an `undocmd` that nobody has seen. `steps` turns the due entries into
 //! resources, and `order` places them in the graph, with what `progress` knows about the runs so
 //! far. `revisions` has the changes to the ledger that follow from runs and from an operator.
+//! `plain` spares a plan the entries that no deploy has touched.
 
 pub mod consent;
 mod coverage;
 mod inputs;
 mod order;
 mod owners;
+mod plain;
 mod plan;
 mod progress;
 mod revisions;

@@ -1,14 +1,16 @@
 //! Describes the resources of a graph for the ledger.
 
 use std::collections::{BTreeSet, HashSet};
+use std::hash::{Hash, Hasher};
 use std::sync::{Arc, OnceLock};
 
+use super::order::reached;
 use crate::graph::{Graph, Origin, PackageOrder, Vertex};
 use crate::kind::{VALIDATE, WAITS};
 use crate::ledger::{self, Describer, Owner, Part, SharedOwner};
 use quorate_base::collections::QuickMap;
 use quorate_base::ident::ResourceId;
-use quorate_base::spec::{UndoPolicy, UndoWhen};
+use quorate_base::spec::{UndoPolicy, UndoTerms, UndoWhen};
 
 /// How many indirect predecessors an entry names. They keep the order if a resource in between
 /// stays, or has nothing to undo.
@@ -104,6 +106,60 @@ impl Owners {
             .filter(|id| ledger::of(id.kind()).is_some())
             .map(ResourceId::text)
             .collect()
+    }
+
+    /// The resources of `old` that have left, or that may have other claims or another description
+    /// now. `None` if that can be any of them.
+    pub(super) fn changed_since(&self, old: &Owners) -> Option<BTreeSet<ResourceId>> {
+        if self.graph.name != old.graph.name
+            || self.policy.demands_consent != old.policy.demands_consent
+            || self.policy.gathered != old.policy.gathered
+        {
+            return None;
+        }
+
+        let mut changed = BTreeSet::from_iter(old.graph.differing_from(&self.graph).cloned());
+        changed.extend(self.secret.symmetric_difference(&old.secret).cloned());
+        for (id, terms) in &old.policy.resources {
+            if self.policy.resources.get(id) != Some(terms) {
+                changed.insert(id.clone());
+            }
+        }
+        if self.graph.edges == old.graph.edges {
+            return Some(changed);
+        }
+
+        // A description also names indirect predecessors, so an edge concerns all that follows it.
+        let mut targets = Vec::new();
+        for (graph, other) in [(&self.graph, &old.graph), (&old.graph, &self.graph)] {
+            for (ends, edge) in &graph.edges {
+                if other.edges.get(ends) != Some(edge) {
+                    changed.extend([ends.0.clone(), ends.1.clone()]);
+                    targets.push(&ends.1);
+                }
+            }
+        }
+        changed.extend(reached(self.graph.edges.keys().map(|(from, to)| (from, to)), targets));
+        Some(changed)
+    }
+
+    /// Hashes all that a plan reads here.
+    pub(super) fn hash_for_plan(&self, hasher: &mut impl Hasher) {
+        let Graph { name, vertices, edges } = &*self.graph;
+        let UndoPolicy { resources, gathered, forget, empty_roles, demands_consent } =
+            &*self.policy;
+        (name, gathered, forget, empty_roles, demands_consent, &self.secret).hash(hasher);
+        (vertices.len(), edges.len()).hash(hasher);
+
+        for vertex in vertices.values() {
+            let Vertex { id, fields, receives, origin, meta, resource: _ } = &**vertex;
+            let terms = resources.get(id).map(|UndoTerms { when, roles }| (*when as u8, roles));
+            let flags = [receives.is_empty(), *origin == Origin::Local, vertex.is_of_catalog()];
+            (id, fields, terms, flags, meta.noop).hash(hasher);
+        }
+        for (ends, edge) in edges {
+            (ends, edge.notify, edge.is_written_order()).hash(hasher);
+        }
     }
 
     /// Describes a resource for the entries of one run, which share the result.

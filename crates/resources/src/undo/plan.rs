@@ -7,6 +7,7 @@ use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use super::coverage::{Cover, Coverage};
+use super::plain::PlainSearch;
 use super::{Certainty, Conditions, History, InSource, LIMIT, Owners, SiteQueries, consent};
 use crate::graph::{Origin, Vertex};
 use crate::kind::WAITS;
@@ -45,13 +46,14 @@ pub struct Plan {
     pub private: Vec<u64>,
 }
 
-/// `last` is what the ledger was last compared with.
+/// `last` is what the ledger was last compared with. `plain` saves work, and changes no result.
 pub(super) fn plan(
     entries: &Entries,
     last: Option<&Basis>,
     owners: &Owners,
     conditions: &Conditions,
     site: &dyn SiteQueries,
+    plain: Option<PlainSearch<'_>>,
 ) -> Plan {
     let basis = conditions.basis(last);
     let before = last.unwrap_or(&basis);
@@ -72,7 +74,7 @@ pub(super) fn plan(
         old_runs: &conditions.old_runs,
         site,
     };
-    let mut plan = if entries.is_empty() { Plan::default() } else { fates(entries, &now) };
+    let mut plan = fates(entries, &now, plain);
     // An uncertain plan leaves entries open, and the next one must still see why they have left.
     if last.is_none() || now.certainty == Certainty::Full {
         plan.revision.basis = Some(basis);
@@ -90,8 +92,8 @@ fn only_adds_resources(last: &Basis, now: &Basis, site: &dyn SiteQueries) -> boo
         && site.deselected(now, last).is_some_and(|added| !added.is_empty())
 }
 
-fn fates(entries: &Entries, now: &Situation<'_>) -> Plan {
-    let coverage = Coverage::of_graph(&now.owners.graph);
+fn fates(entries: &Entries, now: &Situation<'_>, mut plain: Option<PlainSearch<'_>>) -> Plan {
+    let coverage = LazyCell::new(|| Coverage::of_graph(&now.owners.graph));
     let recorded = LazyCell::new(|| {
         let own = entries.values().filter(|entry| entry.fate == Fate::Managed);
         own.map(|entry| entry.claim.object.as_str()).collect::<HashSet<_>>()
@@ -107,6 +109,10 @@ fn fates(entries: &Entries, now: &Situation<'_>) -> Plan {
         if entry.is_done() || now.owners.awaits_exports(&entry.owner) {
             continue;
         }
+        if plain.as_mut().is_some_and(|plain| plain.is_plain(entry, now)) {
+            continue;
+        }
+
         let mut cover = cover(entry, &coverage, now, |path| recorded.contains(path));
         if cover.take_if(|cover| clashes(entry, cover, &coverage, now)).is_some() {
             plan.clashing.insert(entry.n);
@@ -252,7 +258,7 @@ fn releases_content(
 /// The last change of an owner, for frames and for other parts. Consecutive entries mostly belong
 /// to one resource, which is then described only once.
 #[derive(Default)]
-struct Handovers([Option<(SharedOwner, SharedOwner)>; 2]);
+pub(super) struct Handovers([Option<(SharedOwner, SharedOwner)>; 2]);
 
 impl Handovers {
     /// The owner of an entry that this resource claims.
@@ -309,20 +315,29 @@ fn clashes(entry: &Entry, cover: &Cover<'_>, coverage: &Coverage<'_>, now: &Situ
             now.site.in_source(source, below) == InSource::Found { is_directory: !has_directory }
         }
         Cover::Whole(id) => {
-            let vertex = &now.owners.graph.vertices[*id];
-            let hints = vertex.resource.hints();
-            let is_there = hints.path.as_deref() == entry.claim.path();
             let writes_content =
                 || coverage.has(&Claim::new(&entry.claim.object, Part::Content), id);
-            let differs =
-                if has_directory { !hints.directory && writes_content() } else { hints.directory };
-            is_there && differs && !vertex.is_of_catalog() && !ledger::removes(&vertex.fields)
+            wants_other_type(entry, &now.owners.graph.vertices[*id], writes_content)
         }
     }
 }
 
+/// [`clashes`] for a resource that claims the whole part.
+pub(super) fn wants_other_type(
+    entry: &Entry,
+    vertex: &Vertex,
+    writes_content: impl FnOnce() -> bool,
+) -> bool {
+    let Some(has_directory) = entry.created_directory() else { return false };
+    let hints = vertex.resource.hints();
+    let is_there = hints.path.as_deref() == entry.claim.path();
+    let differs =
+        if has_directory { !hints.directory && writes_content() } else { hints.directory };
+    is_there && differs && !vertex.is_of_catalog() && !ledger::removes(&vertex.fields)
+}
+
 /// The entry of a part that the resource `id` claims, or `None` if it ends.
-fn claimed(
+pub(super) fn claimed(
     entry: &Entry,
     id: &ResourceId,
     now: &Situation<'_>,

@@ -21,6 +21,12 @@ pub struct RunResults {
     pub finished: BTreeSet<ResourceId>,
 }
 
+impl RunResults {
+    pub(super) fn is_success(&self) -> bool {
+        self.failed.is_empty() && self.blocked.is_empty()
+    }
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
     /// The resources that have come or changed, and have not succeeded since.
@@ -60,8 +66,7 @@ impl Progress {
 
     /// Notes a new graph, for which the earlier results no longer hold.
     pub(super) fn take_graph(&mut self, old: &Graph, new: &Graph) {
-        let changed = new.vertices.iter().filter(|(id, it)| old.vertices.get(id) != Some(it));
-        self.changed.append(&mut changed.map(|(id, _)| id.clone()).collect());
+        self.changed.append(&mut new.differing_from(old).cloned().collect());
         self.failed.clear();
         self.blocked.clear();
     }

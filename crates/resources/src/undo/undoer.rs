@@ -10,17 +10,22 @@
 //! - A due undo enters the graph only after its fate is on the disk.
 //! - All that must survive a crash is in the ledger. A new `Undoer` goes on from there.
 //! - Each event passes over the entries a fixed number of times.
+//! - A settled ledger stays unread for as long as [`Undoer::step_unread`] takes the events.
 
 use std::collections::BTreeSet;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
+use super::plain::PlainEntries;
 use super::plan::{Plan, holds, plan};
 use super::{
     Arrangement, Certainty, Conditions, History, Owners, Progress, RunResults, SiteQueries, Work,
     arrange, failing, revisions,
 };
 use crate::kind;
-use crate::ledger::{Basis, Entries, Entry, Fate, Report, Revision, UNDO, Verdict, View};
+use crate::ledger::{
+    Basis, Entries, Entry, Fate, Report, Revision, Settlement, UNDO, Verdict, View,
+};
 use quorate_base::ident::ResourceId;
 
 /// A graph without undos, and the conditions under which the host runs it.
@@ -76,7 +81,10 @@ pub struct Undoer {
     /// `None` before the first plan.
     conditions: Option<Conditions>,
     is_plan_outdated: bool,
+    plain: PlainEntries,
     progress: Progress,
+    /// Whether each resource of the graph has succeeded, and so has made its entries.
+    has_run_all: bool,
     after_save: AfterSave,
     /// The generation of the ledger from which the running steps come. `None` without steps.
     arranged_at: Option<u64>,
@@ -104,16 +112,14 @@ impl Undoer {
         next: &Inputs,
         site: &dyn SiteQueries,
     ) -> Plan {
-        plan(entries, last, &next.owners, &next.conditions, site)
+        plan(entries, last, &next.owners, &next.conditions, site, None)
     }
 
     pub fn step(&mut self, ledger: View<'_>, site: &dyn SiteQueries, event: Event) -> Vec<Effect> {
         match event {
             Event::Graph { mut inputs, running } => {
                 inputs.conditions.old_runs.extend(leaving(running, &inputs.owners, ledger.entries));
-                self.progress.take_graph(&self.owners.graph, &inputs.owners.graph);
-                self.may_lift_lockout = true;
-                self.take_inputs(inputs);
+                self.take_graph(inputs);
                 self.plan(ledger, site)
             }
             Event::Changed(inputs) => {
@@ -144,6 +150,55 @@ impl Undoer {
                 vec![self.save(revision, AfterSave::Nothing)]
             }
         }
+    }
+
+    /// Like [`Undoer::step`], for a ledger that is as the last agent has settled it. `None` if the
+    /// event needs the entries, and so must go to that function.
+    pub fn step_unread(&mut self, settlement: &Settlement, event: &Event) -> Option<Vec<Effect>> {
+        let is_settled =
+            |inputs: &Inputs| settlement_for(&inputs.owners, &inputs.conditions) == *settlement;
+        match event {
+            Event::Graph { inputs, running } if running.is_empty() && is_settled(inputs) => {
+                self.take_graph(inputs.clone());
+                Some(vec![Effect::Run(None)])
+            }
+            Event::Changed(inputs) if is_settled(inputs) => {
+                self.take_inputs(inputs.clone());
+                Some(vec![Effect::Run(None)])
+            }
+            Event::Idle(results) if results.is_success() => {
+                self.has_run_all = true;
+                self.progress.settle(&self.owners.graph, BTreeSet::new(), BTreeSet::new());
+                Some(Vec::new())
+            }
+            Event::AtRest => {
+                self.may_lift_lockout = false;
+                Some(Vec::new())
+            }
+            _ => None,
+        }
+    }
+
+    /// What the next agent may rely on, if this one stops now with nothing left to do.
+    pub fn settlement(&mut self, ledger: View<'_>, site: &dyn SiteQueries) -> Option<Settlement> {
+        let conditions = self.conditions.as_ref()?;
+        if !self.has_run_all
+            || self.has_work()
+            || self.save_error.is_some()
+            || conditions.certainty() != Certainty::Full
+        {
+            return None;
+        }
+
+        // The runs have made entries that no plan has seen yet.
+        let plain = Some(self.plain.search(&self.owners));
+        let plan = plan(ledger.entries, ledger.basis, &self.owners, conditions, site, plain);
+        let settlement = settlement_for(&self.owners, conditions);
+        let is_settled = plan.revision.changed.is_empty()
+            && plan.revision.ended.is_empty()
+            && ledger.basis == Some(&settlement.basis)
+            && ledger.entries.values().all(|it| matches!(it.fate, Fate::Managed | Fate::Left));
+        is_settled.then_some(settlement)
     }
 
     /// Notes a graph that the host runs without a plan: it has no ledger, or the same claims.
@@ -195,8 +250,16 @@ impl Undoer {
         self.conditions.as_ref().map(|conditions| &*conditions.history)
     }
 
+    fn take_graph(&mut self, inputs: Inputs) {
+        self.progress.take_graph(&self.owners.graph, &inputs.owners.graph);
+        self.may_lift_lockout = true;
+        self.has_run_all = false;
+        self.take_inputs(inputs);
+    }
+
     fn take_inputs(&mut self, Inputs { owners, conditions }: Inputs) {
         self.unrecorded = unrecorded(&self.owners, &owners, conditions.history.running.is_some());
+        self.has_run_all &= self.unrecorded.is_empty();
         self.owners = owners;
         self.conditions = Some(conditions);
         self.is_plan_outdated = false;
@@ -209,7 +272,8 @@ impl Undoer {
 
     fn plan(&mut self, ledger: View<'_>, site: &dyn SiteQueries) -> Vec<Effect> {
         let Some(conditions) = &self.conditions else { return Vec::new() };
-        let mut plan = plan(ledger.entries, ledger.basis, &self.owners, conditions, site);
+        let plain = Some(self.plain.search(&self.owners));
+        let mut plan = plan(ledger.entries, ledger.basis, &self.owners, conditions, site, plain);
         self.progress.failing = ledger.basis.map(|it| it.failing.clone()).unwrap_or_default();
 
         let revision = std::mem::take(&mut plan.revision);
@@ -275,6 +339,7 @@ impl Undoer {
 
     /// Notes what has failed, and clears away the finished steps.
     fn take_results(&mut self, ledger: View<'_>, results: RunResults) -> Vec<Effect> {
+        self.has_run_all = results.is_success();
         let before = self.has_steps().then(|| self.progress.clone());
         let basis = self.note_failures(ledger.basis, &results);
         let mut revision = Revision::default();
@@ -350,6 +415,17 @@ impl Undoer {
         self.progress.blocked.clear();
         self.save(revision, AfterSave::Plan)
     }
+}
+
+/// All that decides about a ledger in which no undo waits. The other conditions matter only to an
+/// entry that has just lost its claim.
+fn settlement_for(owners: &Owners, conditions: &Conditions) -> Settlement {
+    let History { running, rolled_back, failed, is_fallback, notices: _, allowed: _ } =
+        &*conditions.history;
+    let mut hasher = DefaultHasher::new();
+    (running, rolled_back, failed, is_fallback).hash(&mut hasher);
+    owners.hash_for_plan(&mut hasher);
+    Settlement { basis: conditions.basis(None), inputs: hasher.finish() }
 }
 
 /// Those of the running resources that have entries, but no place in the next graph.

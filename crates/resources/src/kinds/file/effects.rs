@@ -256,8 +256,11 @@ fn save_old_state(intent: &Intent<'_>, actions: &[Action], job: &Job<'_>) -> Res
     let above = intent.path.ancestors().skip(1).filter(|_| makes_parents);
     let parents: Vec<&Path> = above.take_while(|it| it.symlink_metadata().is_err()).collect();
     if let Some(recorder) = job.recorder.filter(|_| intent.place.is_some() || makes_parents) {
-        record_parents(&parents, recorder)?;
-        intent.record(recorder, job.state_dir)?;
+        let is_settled = |path| recorder.ledger.has_settled(path);
+        if !actions.is_empty() || !intent.path.to_str().is_some_and(is_settled) {
+            record_parents(&parents, recorder)?;
+            intent.record(recorder, job.state_dir)?;
+        }
     }
     let Some(validation) = job.validation.filter(|_| !actions.is_empty()) else { return Ok(()) };
     parents

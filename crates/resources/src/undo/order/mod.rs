@@ -239,7 +239,7 @@ impl Order<'_> {
 }
 
 /// All that these edges lead to from `start`, apart from `start` itself unless they lead there too.
-fn reached<'g>(
+pub(super) fn reached<'g>(
     edges: impl Iterator<Item = (&'g ResourceId, &'g ResourceId)>,
     start: impl IntoIterator<Item = &'g ResourceId>,
 ) -> BTreeSet<ResourceId> {

@@ -321,6 +321,26 @@ fn resource_that_still_runs_is_not_rolled_back() {
 }
 
 #[test]
+fn rollback_just_after_an_undo_runs_its_step_again() {
+    let mut host = Host { entries: Entries::new(), ..Host::new() };
+    host.record(&ResourceId::new("pkg", "nginx"));
+    host.entry().claim.aspect = Part::field("version");
+    host.entry().before = json!("1.0");
+    host.load();
+    host.entry().fate = Fate::Done { changed: false };
+    host.roll_back();
+    host.load();
+
+    let effects = host.feed(Event::Idle(RunResults::default()));
+    assert_eq!(host.state(), (ROLLED_BACK, true));
+    assert!(matches!(effects.last(), Some(Effect::Retry(_))));
+
+    host.entry().fate = Fate::Done { changed: true };
+    host.feed(Event::Idle(RunResults::default()));
+    assert!(host.entries.is_empty());
+}
+
+#[test]
 fn undo_runs_only_after_its_fate_is_saved() {
     let mut host = Host { is_disk_full: true, ..Host::new() };
     host.load();
