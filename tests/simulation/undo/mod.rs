@@ -95,6 +95,12 @@ fn path_to_a_deploy_does_not_change_the_result() {
     for_each_seed(SEEDS, simulate_twins);
 }
 
+/// The later deploy has taken a group for an old one, which the earlier deploy had given.
+#[test]
+fn rollback_past_a_given_group_does_not_keep_it() {
+    simulate_twins(1969, false);
+}
+
 /// A host that follows deploys has no graph file that could be empty.
 #[test]
 fn faults_cause_each_hold_of_a_deployed_host() {

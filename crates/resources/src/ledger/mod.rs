@@ -122,6 +122,10 @@ pub trait Undo: Debug + Sync {
         false
     }
 
+    /// Corrects an entry that a rollback hands to an earlier deploy. Its old state may contain the
+    /// work of `older`, an entry for another part of the object that counts again.
+    fn discount(&self, _entry: &mut Entry, _older: &Entry) {}
+
     /// The access that can come back when these fields leave or return, as far as they tell.
     fn may_restore(&self, _id: &ResourceId, _fields: &Fields, _: Passage) -> Option<UndoHarm> {
         None

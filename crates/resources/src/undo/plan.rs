@@ -4,7 +4,7 @@
 //! the resource returns and is removed again, they are not deleted.
 
 use std::cell::LazyCell;
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use super::coverage::{Cover, Coverage};
 use super::plain::PlainSearch;
@@ -104,6 +104,7 @@ fn fates(entries: &Entries, now: &Situation<'_>, mut plain: Option<PlainSearch<'
     let mut gone = Vec::new();
     let mut moved = HashSet::new();
     let mut resumed = HashSet::new();
+    let mut reopened = HashMap::new();
 
     for entry in entries.values() {
         if entry.is_done() || now.owners.awaits_exports(&entry.owner) {
@@ -136,7 +137,10 @@ fn fates(entries: &Entries, now: &Situation<'_>, mut plain: Option<PlainSearch<'
             }),
             None => unclaimed(entry, now).map(|fate| plan.note_unclaimed(entry, fate, now)),
         };
-        let next = next.filter(|next| !is_superseded(entry, next, &mut resumed, now));
+        let mut next = next.filter(|next| !is_superseded(entry, next, &mut resumed, now));
+        if let Some(next) = &mut next {
+            discount_older(entry, next, &mut reopened, now);
+        }
         match next {
             None => plan.revision.ended.push(entry.n),
             Some(next) if next == *entry => {}
@@ -176,6 +180,32 @@ fn is_superseded<'e>(
         resumed.insert(&entry.claim);
     }
     false
+}
+
+/// Corrects the old state of an entry that an earlier deploy takes over. `reopened` collects, for
+/// each object, the older entries that a rollback undoes or takes up again.
+fn discount_older<'e>(
+    entry: &'e Entry,
+    next: &mut Entry,
+    reopened: &mut HashMap<&'e str, Vec<&'e Entry>>,
+    now: &Situation<'_>,
+) {
+    let is_rolled_back = now.history.is_rolled_back(entry.deploy.as_ref());
+    let is_reopened = next.is_open() && (is_rolled_back || entry.fate == Fate::Left);
+    if !is_reopened || !entry.claim.is_property() {
+        return;
+    }
+
+    let of_object = reopened.entry(entry.claim.object.as_str()).or_default();
+    if is_rolled_back
+        && next.fate == Fate::Managed
+        && let Some(undo) = ledger::of(&entry.kind)
+    {
+        for older in of_object.iter() {
+            undo.discount(next, older);
+        }
+    }
+    of_object.push(entry);
 }
 
 impl Plan {

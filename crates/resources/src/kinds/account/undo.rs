@@ -205,6 +205,16 @@ impl Undo for Users {
         (field == OTHERS && had_groups) || (field.starts_with(MEMBER) && entry.before == true)
     }
 
+    /// A group that the agent has given is no old group.
+    fn discount(&self, entry: &mut Entry, older: &Entry) {
+        if let Part::Field(field) = &older.claim.aspect
+            && let Some(given) = field.strip_prefix(MEMBER).filter(|_| older.before == false)
+            && let Json::Array(groups) = &mut entry.before
+        {
+            groups.retain(|group| group.as_str() != Some(given));
+        }
+    }
+
     fn may_restore(&self, id: &ResourceId, fields: &Fields, passage: Passage) -> Option<UndoHarm> {
         let user = Wanted::read(id, fields).ok().filter(|user| user.present)?;
         let restricts = user.password.is_some()
