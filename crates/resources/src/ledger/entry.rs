@@ -84,10 +84,15 @@ impl Claim {
     pub(crate) fn path(&self) -> Option<&Path> {
         self.object.starts_with('/').then(|| Path::new(&self.object))
     }
+
+    /// Whether the part is a state of something other than a file. A command has no state.
+    pub(crate) fn is_property(&self) -> bool {
+        self.path().is_none() && self.aspect != Part::Result
+    }
 }
 
 /// How a part was before the agent managed it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Entry {
     /// A later entry has a higher number. A later line with the same number replaces this one.
     pub n: u64,
@@ -114,7 +119,7 @@ pub struct Entry {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub doubt: Option<Hold>,
     /// For an `undocmd`: see [`Entry::last_deploy`]. Otherwise it is set when the resource leaves,
-    /// to the number before that of the deploy which has removed it.
+    /// to the number before that of the deploy which has removed it, until `deploy` is rolled back.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub declared_by: Option<u64>,
     /// For an `undocmd`: whether `deploy` has only taken the entry over from a rolled-back deploy.
@@ -222,7 +227,7 @@ impl Entry {
 }
 
 /// A deploy. A restored store can use a number again, so the digest belongs to it.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Deploy {
     pub(crate) id: u64,
     /// The first digits of its SHA-256.
@@ -236,7 +241,7 @@ impl Deploy {
 }
 
 /// Where an entry stands.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Fate {
     /// A resource claims the part.
@@ -252,7 +257,7 @@ pub enum Fate {
 }
 
 /// Why an entry is undone.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Reason {
     Gone,
@@ -262,7 +267,7 @@ pub enum Reason {
 }
 
 /// Why an undo waits for an operator.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "kebab-case")]
 pub enum Hold {
     #[error("too many resources have left at once")]
@@ -290,7 +295,7 @@ pub enum Hold {
 }
 
 /// The resource that has claimed a part last.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Owner {
     /// `KIND[NAME]`.
     pub resource: String,

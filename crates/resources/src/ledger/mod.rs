@@ -6,7 +6,7 @@
 //! from the `profile` that the kind gives. An undo spares what `needs` finds. An object that is in
 //! the way of a new resource goes and returns in a `replacement`. An old line or setting gives
 //! way to a new one in a single write, the `swap`. A dry run of a step gives a `forecast`,
-//! which names the `past` that returns.
+//! which names the `past` that returns. A `settled` file is read only as far as necessary.
 //!
 //! An undo is not always the exact reverse. That of a created user also takes its groups away, and
 //! that of a package leaves its dependencies installed.
@@ -21,6 +21,7 @@ mod past;
 mod profile;
 mod recorder;
 mod replacement;
+mod settled;
 mod shared_owner;
 mod step;
 mod swap;
@@ -37,11 +38,13 @@ pub(crate) use self::entry::{Claim, fields_of, stored};
 pub use self::file::{Entries, Ledger, Revision, View};
 pub use self::forecast::{Passage, UndoForecast, UndoHarm};
 pub(crate) use self::needs::Needs;
+pub use self::past::{ObjectOrigin, returning};
 pub(crate) use self::profile::{Patience, Profile, Room, Stage};
 pub use self::recorder::{Describer, Recorder};
 pub(crate) use self::recorder::{Notes, record, record_lasting};
 pub use self::replacement::Replacement;
 pub(crate) use self::replacement::{Hindrance, Obstacles};
+pub use self::settled::Settlement;
 pub use self::shared_owner::SharedOwner;
 pub(crate) use self::step::Refusal;
 pub use self::step::{Report, SECRET, Step, UNDO, Verdict};
@@ -110,7 +113,7 @@ pub trait Undo: Debug + Sync {
 
     /// The state from before quorate that this change of an entry brings back, in a few words.
     fn returning(&self, entry: &Entry, verb: Verb) -> Option<String> {
-        past::returning(entry, verb)
+        past::old_state(entry, verb)
     }
 
     /// Whether the part may differ from its old state after its resource has left. The entry then
@@ -118,6 +121,10 @@ pub trait Undo: Debug + Sync {
     fn outlasts_resource(&self, _entry: &Entry) -> bool {
         false
     }
+
+    /// Corrects an entry that a rollback hands to an earlier deploy. Its old state may contain the
+    /// work of `older`, an entry for another part of the object that counts again.
+    fn discount(&self, _entry: &mut Entry, _older: &Entry) {}
 
     /// The access that can come back when these fields leave or return, as far as they tell.
     fn may_restore(&self, _id: &ResourceId, _fields: &Fields, _: Passage) -> Option<UndoHarm> {
@@ -197,7 +204,7 @@ pub struct Job {
 pub(crate) type Verb = [&'static str; 2];
 pub(crate) const DELETE: Verb = ["delete", "deleted"];
 pub(crate) const REMOVE: Verb = ["remove", "removed"];
-pub(crate) const PUT_BACK: Verb = ["put back", "put back"];
+pub const PUT_BACK: Verb = ["put back", "put back"];
 
 /// The result of undoing one entry.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,9 +4,10 @@
 //! the resource returns and is removed again, they are not deleted.
 
 use std::cell::LazyCell;
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use super::coverage::{Cover, Coverage};
+use super::plain::PlainSearch;
 use super::{Certainty, Conditions, History, InSource, LIMIT, Owners, SiteQueries, consent};
 use crate::graph::{Origin, Vertex};
 use crate::kind::WAITS;
@@ -45,19 +46,21 @@ pub struct Plan {
     pub private: Vec<u64>,
 }
 
-/// `last` is what the ledger was last compared with.
+/// `last` is what the ledger was last compared with. `plain` saves work, and changes no result.
 pub(super) fn plan(
     entries: &Entries,
     last: Option<&Basis>,
     owners: &Owners,
     conditions: &Conditions,
     site: &dyn SiteQueries,
+    plain: Option<PlainSearch<'_>>,
 ) -> Plan {
     let basis = conditions.basis(last);
     let before = last.unwrap_or(&basis);
     let is_new_site = before.site != basis.site;
+    let has_other_values = before.labels != basis.labels || before.facts != basis.facts;
     let mut deselected = Some(BTreeSet::new());
-    if is_new_site && (before.labels != basis.labels || before.facts != basis.facts) {
+    if is_new_site && has_other_values {
         deselected = site.deselected(before, &basis);
     }
     let site_explains_all = is_new_site && deselected.as_ref().is_some_and(BTreeSet::is_empty);
@@ -71,16 +74,26 @@ pub(super) fn plan(
         old_runs: &conditions.old_runs,
         site,
     };
-    let mut plan = if entries.is_empty() { Plan::default() } else { fates(entries, &now) };
+    let mut plan = fates(entries, &now, plain);
     // An uncertain plan leaves entries open, and the next one must still see why they have left.
     if last.is_none() || now.certainty == Certainty::Full {
         plan.revision.basis = Some(basis);
+    } else if has_other_values && only_adds_resources(before, &basis, site) {
+        // If these values change back, their resources must leave in doubt too.
+        let Basis { labels, facts, .. } = basis.clone();
+        plan.revision.basis = Some(Basis { labels, facts, ..before.clone() });
     }
     plan
 }
 
-fn fates(entries: &Entries, now: &Situation<'_>) -> Plan {
-    let coverage = Coverage::of_graph(&now.owners.graph);
+/// Whether the labels and facts of `now` select more resources than those of `last`, and no fewer.
+fn only_adds_resources(last: &Basis, now: &Basis, site: &dyn SiteQueries) -> bool {
+    site.deselected(last, now).is_some_and(|left| left.is_empty())
+        && site.deselected(now, last).is_some_and(|added| !added.is_empty())
+}
+
+fn fates(entries: &Entries, now: &Situation<'_>, mut plain: Option<PlainSearch<'_>>) -> Plan {
+    let coverage = LazyCell::new(|| Coverage::of_graph(&now.owners.graph));
     let recorded = LazyCell::new(|| {
         let own = entries.values().filter(|entry| entry.fate == Fate::Managed);
         own.map(|entry| entry.claim.object.as_str()).collect::<HashSet<_>>()
@@ -90,11 +103,17 @@ fn fates(entries: &Entries, now: &Situation<'_>) -> Plan {
     let mut handovers = Handovers::default();
     let mut gone = Vec::new();
     let mut moved = HashSet::new();
+    let mut resumed = HashSet::new();
+    let mut reopened = HashMap::new();
 
     for entry in entries.values() {
         if entry.is_done() || now.owners.awaits_exports(&entry.owner) {
             continue;
         }
+        if plain.as_mut().is_some_and(|plain| plain.is_plain(entry, now)) {
+            continue;
+        }
+
         let mut cover = cover(entry, &coverage, now, |path| recorded.contains(path));
         if cover.take_if(|cover| clashes(entry, cover, &coverage, now)).is_some() {
             plan.clashing.insert(entry.n);
@@ -118,6 +137,10 @@ fn fates(entries: &Entries, now: &Situation<'_>) -> Plan {
             }),
             None => unclaimed(entry, now).map(|fate| plan.note_unclaimed(entry, fate, now)),
         };
+        let mut next = next.filter(|next| !is_superseded(entry, next, &mut resumed, now));
+        if let Some(next) = &mut next {
+            discount_older(entry, next, &mut reopened, now);
+        }
         match next {
             None => plan.revision.ended.push(entry.n),
             Some(next) if next == *entry => {}
@@ -138,6 +161,53 @@ fn fates(entries: &Entries, now: &Situation<'_>) -> Plan {
     plan
 }
 
+/// Whether an entry of a rolled-back deploy ends, because the part has an older one again. It could
+/// only bring back a state from between the two. `resumed` collects the claims of such older ones.
+fn is_superseded<'e>(
+    entry: &'e Entry,
+    next: &Entry,
+    resumed: &mut HashSet<&'e Claim>,
+    now: &Situation<'_>,
+) -> bool {
+    // The entries of a file are undone one after the other, because each knows what it has written.
+    if next.fate != Fate::Managed || !entry.claim.is_property() {
+        return false;
+    }
+    if resumed.contains(&entry.claim) && now.history.is_rolled_back(entry.deploy.as_ref()) {
+        return true;
+    }
+    if entry.fate != Fate::Managed {
+        resumed.insert(&entry.claim);
+    }
+    false
+}
+
+/// Corrects the old state of an entry that an earlier deploy takes over. `reopened` collects, for
+/// each object, the older entries that a rollback undoes or takes up again.
+fn discount_older<'e>(
+    entry: &'e Entry,
+    next: &mut Entry,
+    reopened: &mut HashMap<&'e str, Vec<&'e Entry>>,
+    now: &Situation<'_>,
+) {
+    let is_rolled_back = now.history.is_rolled_back(entry.deploy.as_ref());
+    let is_reopened = next.is_open() && (is_rolled_back || entry.fate == Fate::Left);
+    if !is_reopened || !entry.claim.is_property() {
+        return;
+    }
+
+    let of_object = reopened.entry(entry.claim.object.as_str()).or_default();
+    if is_rolled_back
+        && next.fate == Fate::Managed
+        && let Some(undo) = ledger::of(&entry.kind)
+    {
+        for older in of_object.iter() {
+            undo.discount(next, older);
+        }
+    }
+    of_object.push(entry);
+}
+
 impl Plan {
     /// Notes what an entry without a claim waits for, and returns it with its new fate.
     fn note_unclaimed(&mut self, entry: &Entry, fate: Fate, now: &Situation<'_>) -> Entry {
@@ -148,8 +218,12 @@ impl Plan {
         }
 
         let mut next = Entry { fate, ..entry.clone() };
-        if entry.fate == Fate::Managed && fate != Fate::Managed && entry.owner.undocmd().is_none() {
-            next.declared_by = now.history.running.as_ref().map(|it| it.id.saturating_sub(1));
+        if entry.owner.undocmd().is_none() {
+            if now.history.is_rolled_back(entry.deploy.as_ref()) {
+                next.declared_by = None;
+            } else if entry.fate == Fate::Managed && fate != Fate::Managed {
+                next.declared_by = now.history.running.as_ref().map(|it| it.id.saturating_sub(1));
+            }
         }
         if entry.fate == Fate::Managed && fate == Fate::Left {
             next.doubt = now.doubt.filter(|it| matches!(it, Hold::Label | Hold::Input));
@@ -214,7 +288,7 @@ fn releases_content(
 /// The last change of an owner, for frames and for other parts. Consecutive entries mostly belong
 /// to one resource, which is then described only once.
 #[derive(Default)]
-struct Handovers([Option<(SharedOwner, SharedOwner)>; 2]);
+pub(super) struct Handovers([Option<(SharedOwner, SharedOwner)>; 2]);
 
 impl Handovers {
     /// The owner of an entry that this resource claims.
@@ -271,20 +345,29 @@ fn clashes(entry: &Entry, cover: &Cover<'_>, coverage: &Coverage<'_>, now: &Situ
             now.site.in_source(source, below) == InSource::Found { is_directory: !has_directory }
         }
         Cover::Whole(id) => {
-            let vertex = &now.owners.graph.vertices[*id];
-            let hints = vertex.resource.hints();
-            let is_there = hints.path.as_deref() == entry.claim.path();
             let writes_content =
                 || coverage.has(&Claim::new(&entry.claim.object, Part::Content), id);
-            let differs =
-                if has_directory { !hints.directory && writes_content() } else { hints.directory };
-            is_there && differs && !vertex.is_of_catalog() && !ledger::removes(&vertex.fields)
+            wants_other_type(entry, &now.owners.graph.vertices[*id], writes_content)
         }
     }
 }
 
+/// [`clashes`] for a resource that claims the whole part.
+pub(super) fn wants_other_type(
+    entry: &Entry,
+    vertex: &Vertex,
+    writes_content: impl FnOnce() -> bool,
+) -> bool {
+    let Some(has_directory) = entry.created_directory() else { return false };
+    let hints = vertex.resource.hints();
+    let is_there = hints.path.as_deref() == entry.claim.path();
+    let differs =
+        if has_directory { !hints.directory && writes_content() } else { hints.directory };
+    is_there && differs && !vertex.is_of_catalog() && !ledger::removes(&vertex.fields)
+}
+
 /// The entry of a part that the resource `id` claims, or `None` if it ends.
-fn claimed(
+pub(super) fn claimed(
     entry: &Entry,
     id: &ResourceId,
     now: &Situation<'_>,
@@ -298,7 +381,9 @@ fn claimed(
     let is_over = entry.owner.removes
         && !ledger::removes(&vertex.fields)
         && !vertex.fields.contains_key(WAITS);
-    let has_left = entry.fate == Fate::Left && !is_taken_up_again(entry, history);
+    // If the deploy of an entry is rolled back, so is the one that has given it up.
+    let has_left =
+        entry.fate == Fate::Left && !is_rolled_back && !is_taken_up_again(entry, history);
     if has_left || (is_over && !is_rolled_back) {
         return may_roll_back.then(|| Entry { fate: Fate::Left, ..entry.clone() });
     }
@@ -330,7 +415,7 @@ fn is_taken_up_again(entry: &Entry, history: &History) -> bool {
     else {
         return false;
     };
-    entry.owner.gone
+    (entry.owner.gone || entry.claim.is_property())
         && history.has_returned()
         && !history.is_rolled_back(Some(first))
         && (first.id..=last).contains(&running.id)
