@@ -4,8 +4,7 @@
 //!
 //! One step is a second. `faults` lists what happens, and `judge` what must hold at every moment.
 //!
-//! `QUORATE_SEEDS=N` tries N seeds, and `QUORATE_SEED=N` repeats one and prints its story. A release
-//! build tries about 50 seeds in a second.
+//! `QUORATE_SEEDS=N` tries N seeds, and `QUORATE_SEED=N` repeats one and prints its story.
 
 mod agent;
 mod balancer;
