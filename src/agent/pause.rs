@@ -1,4 +1,8 @@
 //! Implements `quorate pause`: for a while, the agent reports drift and does not repair it.
+//!
+//! A paused host keeps its deploy. At the end, it takes the newest one before it repairs anything.
+//! The preview of that deploy has judged the host as it was in the pause, so a repair for the old
+//! deploy would lead to undos that nobody has seen.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -48,9 +52,16 @@ pub(super) struct Pausing {
     pub(super) current: watch::Sender<Option<Pause>>,
     /// When the pause ends.
     pub(super) ends: Option<Instant>,
+    /// Whether the pause is over, and the host may not have its newest deploy yet.
+    pub(super) awaits_deploy: bool,
 }
 
 impl Pausing {
+    /// Whether the runs may only check.
+    pub(super) fn forbids_changes(&self) -> bool {
+        self.ends.is_some() || self.awaits_deploy
+    }
+
     /// Continues the pause from before a restart.
     pub(super) fn recall(state_dir: &Path) -> Pausing {
         let bytes = std::fs::read(state_dir.join(FILE)).unwrap_or_default();
@@ -63,7 +74,11 @@ impl Pausing {
         });
         let pause = pause.filter(|it| it.until > now);
         pause.iter().for_each(|pause| tracing::warn!("{}", sentence(pause)));
-        Pausing { ends: pause.as_ref().map(end), current: watch::Sender::new(pause) }
+        Pausing {
+            ends: pause.as_ref().map(end),
+            current: watch::Sender::new(pause),
+            awaits_deploy: false,
+        }
     }
 
     /// Begins a pause, or ends it with `None`. Returns what has happened, or `None` if the host was

@@ -76,6 +76,8 @@ struct FollowerState {
     backoff: Backoff,
     /// When to remove the files of old deploys.
     clean: Option<Instant>,
+    /// Whether the agent waits for [`DeployEvent::CaughtUp`].
+    is_resuming: bool,
 }
 
 impl FollowerState {
@@ -114,7 +116,7 @@ impl Follower {
                 biased;
                 Ok(()) = self.in_force.changed() => self.graph_changed(&mut state).await,
                 Ok(()) = self.accepted.changed() => state.selection.accept_store(),
-                Ok(()) = self.pause.changed() => {}
+                Ok(()) = self.pause.changed() => state.is_resuming = self.pause.borrow().is_none(),
                 loaded = finished(&mut state.loading) => self.loaded(&mut state, loaded).await,
                 passed = finished(&mut state.trial) => match passed {
                     true => self.save(&mut state).await,
@@ -152,6 +154,10 @@ impl Follower {
                 self.trouble.send_if_modified(|trouble| trouble.take().is_some());
             }
             self.report_rollback(&mut state).await;
+            if state.is_resuming && state.loading.is_none() {
+                state.is_resuming = false;
+                drop(self.events.send(DeployEvent::CaughtUp).await);
+            }
 
             let postponed = state.selection.postponed(&self.reader.host);
             if *self.postponed.borrow() != postponed {

@@ -108,6 +108,8 @@ pub(super) enum DeployEvent {
     /// The deploy with this ID was rolled back. A rollback can make this host switch to an older
     /// deploy. The `Prepared` event for that older deploy always arrives before `RolledBack`.
     RolledBack(Option<u64>),
+    /// A pause has ended, and no further deploy is on its way.
+    CaughtUp,
 }
 
 struct Tried {

@@ -93,7 +93,7 @@ impl Agent {
             progress.generation = Some(running.generation);
             progress.rules = rules;
         }
-        let is_active = self.pause.ends.is_none() && self.shutdown.is_running();
+        let is_active = !self.pause.forbids_changes() && self.shutdown.is_running();
         progress.is_in_graph |= self.has_exports_for(progress.rules.as_ref());
         let done = is_active
             && progress.is_in_graph

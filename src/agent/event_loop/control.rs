@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde_json::json;
 
 use super::Agent;
-use crate::agent::deploys::DryRun;
+use crate::agent::deploys::{DryRun, Prepared};
 use crate::agent::executor::RunSurroundings;
 use crate::agent::pause::Switched;
 use crate::agent::requests::operator::Control;
@@ -63,7 +63,8 @@ impl Agent {
         let Some(Switched { action, unsaved }) = switched else {
             return Ok("not paused".to_owned());
         };
-        self.executor.set_paused(self.pause.ends.is_some()).await;
+        self.pause.awaits_deploy = action == Action::Resumed && self.deploys.is_some();
+        self.executor.set_paused(self.pause.forbids_changes()).await;
         self.publish_started_exports();
 
         let mut done = quorate_base::events::word(&action);
@@ -75,6 +76,28 @@ impl Agent {
             Some(why) => Err(format!("{done}, but only until a restart: {why}")),
             None => Ok(done),
         }
+    }
+
+    /// Completes the end of a pause, on a host that keeps its deploy.
+    pub(super) async fn resume_with_same_deploy(&mut self) {
+        if std::mem::take(&mut self.pause.awaits_deploy) {
+            self.executor.set_paused(false).await;
+            self.publish_started_exports();
+        }
+    }
+
+    /// Completes the end of a pause, on a host that has missed a deploy or a rollback.
+    pub(super) async fn resume_with_deploy(&mut self, prepared: Prepared) {
+        self.pause.awaits_deploy = false;
+        let old = self.executor.running.graph.clone();
+        let mut left = self.executor.services.held.set_paused(&self.executor.engine, false);
+        self.take_deploy(prepared).await;
+
+        // The new graph has started the resources that it has changed.
+        let new = &self.executor.running.graph;
+        left.retain(|id| new.vertices.get(id).is_some_and(|it| old.vertices.get(id) == Some(it)));
+        self.executor.run_again(left).await;
+        self.publish_started_exports();
     }
 
     fn dry_run(&self) -> DryRun {

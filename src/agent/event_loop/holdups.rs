@@ -34,6 +34,7 @@ pub(super) enum Holdup {
     DiskSync,
     OwnRestart,
     Pause,
+    DeployAfterPause,
     Reboot,
     HeldLocks,
     WithheldExports,
@@ -57,7 +58,7 @@ enum Delay {
 }
 
 impl Holdup {
-    const ALL: [Holdup; 25] = [
+    const ALL: [Holdup; 26] = [
         Holdup::Lockout,
         Holdup::UnavailableDeploy,
         Holdup::LiveValues,
@@ -74,6 +75,7 @@ impl Holdup {
         Holdup::DiskSync,
         Holdup::OwnRestart,
         Holdup::Pause,
+        Holdup::DeployAfterPause,
         Holdup::Reboot,
         Holdup::HeldLocks,
         Holdup::WithheldExports,
@@ -104,6 +106,7 @@ impl Holdup {
             | Holdup::FirstCheck
             | Holdup::Exchange
             | Holdup::Trial
+            | Holdup::DeployAfterPause
             | Holdup::LockRelease
             | Holdup::DiskSync => Delay::OutsideEngine,
             Holdup::Resources
@@ -222,6 +225,7 @@ impl Agent {
             }
             Holdup::OwnRestart => !self.shutdown.is_running() && self.own_service.is_restarting(),
             Holdup::Pause => self.pause.ends.is_some(),
+            Holdup::DeployAfterPause => self.pause.awaits_deploy,
             Holdup::Reboot => self.draining.reboot_expires.is_some(),
             Holdup::HeldLocks => services.holds_lock(),
             Holdup::WithheldExports => services.gate().withholds_exports(),
@@ -293,6 +297,10 @@ impl Agent {
             Holdup::OwnRestart => {
                 let why = "is restarting with new settings";
                 vec![reason(WaitCause::AgentRestart, "the agent", why, "the new one runs")]
+            }
+            Holdup::DeployAfterPause => {
+                let why = "comes before the repairs after a pause";
+                vec![reason(WaitCause::Order, "the newest deploy", why, "it is loaded")]
             }
             Holdup::Pause => {
                 // The pause knows its end in Unix time.

@@ -264,6 +264,10 @@ impl Agent {
             LoopEvent::FileRead(loaded) => self.take_file(*loaded).await,
             LoopEvent::Facts => self.desired.set_facts(self.facts.borrow_and_update().clone()),
             LoopEvent::Answers => self.input_changed(Input::Answers),
+            LoopEvent::Deploy(DeployEvent::Prepared(prepared)) if self.pause.awaits_deploy => {
+                self.resume_with_deploy(*prepared).await;
+            }
+            LoopEvent::Deploy(DeployEvent::CaughtUp) => self.resume_with_same_deploy().await,
             LoopEvent::Deploy(DeployEvent::Prepared(prepared)) => self.take_deploy(*prepared).await,
             LoopEvent::Exchange(ExchangeEvent::Exports) => self.input_changed(Input::Exports),
             LoopEvent::Exchange(ExchangeEvent::Site) => self.site_changed().await,

@@ -49,7 +49,7 @@ impl Agent {
         let site = HostSite { source, me: &self.desired.inputs().me, state_dir: &self.state_dir };
         Conditions {
             supply,
-            is_paused: self.pause.ends.is_some(),
+            is_paused: self.pause.forbids_changes(),
             is_graph_outdated: self.desired.error().is_some() || !self.desired.is_whole(),
             old_runs: self.executor.engine.old_runs().cloned().collect(),
             ..site.conditions()
@@ -226,7 +226,7 @@ impl Agent {
             self.feed_undoer(Event::Changed(Inputs { owners, conditions })).await;
         }
         let only_checks =
-            self.pause.ends.is_some() || !self.executor.services.held.changes().is_empty();
+            self.pause.forbids_changes() || !self.executor.services.held.changes().is_empty();
         if !self.executor.engine.is_quiescent() || only_checks {
             return;
         }

@@ -168,7 +168,7 @@ impl Agent {
         }
 
         // A pause, a loop and a turn have their own reasons.
-        if self.pause.ends.is_none() && engine.count(State::WouldChange) > 0 {
+        if !self.pause.forbids_changes() && engine.count(State::WouldChange) > 0 {
             let differing = engine.in_state(State::WouldChange);
             let differing = differing.filter(|view| {
                 self.executor.loop_of(view.id).is_empty()
