@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
-use support::Said;
+use support::{Said, State, StatusExt, wait_for};
 
 use crate::deploy::cluster::Cluster;
 use crate::deploy::consent::advised_flag;
@@ -216,4 +216,174 @@ fn only_a_rollback_reopens_a_file_and_asks_first() {
     let refused = cluster.ask(&["rollback", "1"]).exits(1).says("restores  earlier access: file[");
     cluster.ask(&["rollback", "1", &advised_flag(&refused)]).exits(0);
     assert_eq!(mode(), 0o644);
+}
+
+fn mode_of(cluster: &Cluster, host: &str, name: &str) -> u32 {
+    cluster.path(host, name).metadata().expect("a path").permissions().mode() & 0o7777
+}
+
+fn set_mode(cluster: &Cluster, host: &str, name: &str, mode: u32) {
+    fs::set_permissions(cluster.path(host, name), fs::Permissions::from_mode(mode))
+        .expect("a mode");
+}
+
+/// Two hosts, of which only h1 has had the file `f` before.
+fn with_past(text: &str) -> Cluster {
+    let cluster = pair();
+    deploy(&cluster, CONFIRMS, "", &[]).exits(0);
+    fs::write(cluster.path("h1", "f"), text).expect("a file");
+    set_mode(&cluster, "h1", "f", 0o644);
+    cluster
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn deploy_in_a_pause_comes_before_the_repairs() {
+    let cluster = with_past("old");
+    let both = "file: [{name: 'HOME/f', content: x}, {name: 'HOME/g', content: x}]";
+    deploy(&cluster, CONFIRMS, both, &[]).exits(0);
+
+    on_h1(&cluster, &["pause", "1h"]).exits(0);
+    for name in ["f", "g"] {
+        fs::write(cluster.path("h1", name), "by hand").unwrap();
+    }
+    wait_for("the drift", || {
+        let status = cluster.agent("h1").status();
+        let differs = |name| format!("file[{}]", cluster.path("h1", name).display());
+        ["f", "g"].iter().all(|name| status.is(&differs(name), State::WouldChange)).then_some(())
+    });
+    deploy(&cluster, CONFIRMS, &FILE.replace("/f", "/g"), &["--wait", "2"])
+        .says("deploy 3  stored");
+
+    on_h1(&cluster, &["resume"]).exits(0);
+    cluster.all_converge();
+    cluster.gets("h1", "g", "x");
+    assert_eq!(cluster.file("h1", "f").unwrap(), "by hand");
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn rollback_returns_a_file_as_private_as_it_was() {
+    let cluster = with_past("old");
+    deploy(&cluster, CONFIRMS, &FILE.replace("x}", "x, mode: '0600'}"), &[]).exits(0);
+    deploy(&cluster, CONFIRMS, FILE, &[]).exits(0);
+    deploy(&cluster, CONFIRMS, "", &["--confirm", "all"]).exits(0);
+    assert_eq!(mode_of(&cluster, "h1", "f"), 0o644);
+
+    cluster.ask(&["rollback"]).exits(0);
+    cluster.all_have("f", "x");
+    assert_eq!(["h1", "h2"].map(|host| mode_of(&cluster, host, "f")), [0o600; 2]);
+
+    deploy(&cluster, CONFIRMS, "", &["--confirm", "all", "--again"]).exits(0);
+    assert_eq!((mode_of(&cluster, "h1", "f"), cluster.file("h2", "f")), (0o644, None));
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn rollback_asks_if_a_private_mode_cannot_return() {
+    let cluster = with_past("");
+    let setting = "setting: [{name: password, file: 'HOME/f', value: x}]";
+    let private = format!("file: [{{name: 'HOME/f', state: exists, mode: '0600'}}], {setting}");
+    for resources in [&*private, setting, ""] {
+        deploy(&cluster, CONFIRMS, resources, &["--confirm", "all"]).exits(0);
+    }
+    cluster.ask(&["rollback"]).exits(1).says("/h1/f is no longer private");
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn staying_mode_is_named_once_and_for_its_own_path() {
+    let cluster = with_past("");
+    fs::create_dir(cluster.path("h1", "d")).unwrap();
+    set_mode(&cluster, "h1", "d", 0o2775);
+    let files = |mode: &str, content: &str| {
+        format!(
+            "file: [{{name: 'HOME/d/', state: exists, {mode}}}, \
+             {{name: 'HOME/d/e', content: {content}}}, {{name: 'HOME/f', {mode}state: exists}}]"
+        )
+    };
+    deploy(&cluster, CONFIRMS, &files("mode: '2755', ", "x"), &[]).exits(0);
+    let said = deploy(&cluster, CONFIRMS, &files("", "x"), &["--confirm", "all"]).exits(0);
+    said.says("/h1/d/]: its mode stays 2755, because");
+
+    let with_undo = files("", "y").replace("HOME/f", "HOME/g");
+    let later = deploy(&cluster, CONFIRMS, &with_undo, &[]).exits(0);
+    assert!(!later.all().contains("stays"), "{later:?}");
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn older_release_is_named_and_forget_avoids_it() {
+    let cluster = with_past("");
+    for release in ["v1", "v2"] {
+        fs::create_dir(cluster.path("h1", release)).unwrap();
+    }
+    let link = cluster.path("h1", "current");
+    std::os::unix::fs::symlink("v1", &link).unwrap();
+    let current = "file: [{name: 'HOME/current', symlink: true, source: v2}]";
+    deploy(&cluster, CONFIRMS, current, &[]).exits(0);
+
+    let refused = deploy(&cluster, CONFIRMS, "", &[]).exits(1).says("(it points to v1 again)");
+    let advice = refused.all().split_once("add this to site.yaml: ").expect("advice").1.to_owned();
+    let forget = advice.lines().next().expect("a line");
+    deploy(&cluster, &format!("{CONFIRMS}\n{forget}"), "", &[]).exits(0);
+    assert_eq!(fs::read_link(link).unwrap().to_str(), Some("v2"));
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn setting_takes_over_from_a_line_without_consent() {
+    let cluster = with_past("port=1\n");
+    let line = "line: [{name: l, file: 'HOME/f', regexp: '^port', content: port=2}]";
+    deploy(&cluster, CONFIRMS, line, &[]).exits(0);
+
+    let setting = |key: &str| format!("setting: [{{name: {key}, file: 'HOME/f', value: 2}}]");
+    deploy(&cluster, CONFIRMS, &setting("other"), &[]).exits(1).says("its old lines");
+    deploy(&cluster, CONFIRMS, &setting("port"), &[]).exits(0);
+    assert_eq!(cluster.file("h1", "f").unwrap(), "port=2\n");
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn loss_of_once_gets_a_warning() {
+    let cluster = pair();
+    deploy(&cluster, CONFIRMS, &FILE.replace("x}", "x, once: true}"), &[]).exits(0);
+    deploy(&cluster, CONFIRMS, FILE, &[]).exits(0).says("/h1/f] loses `once`");
+}
+
+const KEY: &str =
+    "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8g";
+
+/// A key of the user who runs the test, in the file `f`.
+fn own_key(more: &str) -> String {
+    let user = nix::unistd::User::from_uid(nix::unistd::geteuid()).expect("a lookup");
+    let user = user.expect("a user").name;
+    format!(
+        "'ssh:authorized_key': [{{name: k, user: {user}, file: 'HOME/f', content: {KEY}{more}}}]"
+    )
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn old_key_loses_its_options_only_with_consent() {
+    let cluster = with_past(&format!("{KEY}\n"));
+    deploy(&cluster, CONFIRMS, &own_key(", options: [restrict]"), &[]).exits(0);
+    let refused = deploy(&cluster, CONFIRMS, &own_key(""), &[]).exits(1);
+    let refused = refused.says("[k] (the key works without options again) on h1\n");
+    assert!(!refused.all().contains("forget"), "{refused:?}");
+}
+
+#[test]
+#[ignore = "needs etcd, needs root"]
+fn hold_is_announced_beside_an_unrelated_change() {
+    if !crate::undo::root_has_no_key() {
+        return;
+    }
+    let cluster = with_past("");
+    deploy(&cluster, CONFIRMS, &own_key(""), &[]).exits(0);
+    let plan = deploy(&cluster, CONFIRMS, &FILE.replace("/f", "/g"), &["--dry-run"]);
+    plan.says("its undo will be held, because it would lock out root");
+
+    let plan = deploy(&cluster, CONFIRMS, "exec: [{name: 'true'}]", &["--dry-run"]);
+    plan.says("will be held, unless this deploy gives another way to log in");
 }

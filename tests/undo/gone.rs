@@ -291,6 +291,27 @@ fn file_stays_private_while_the_site_fills_it() {
 }
 
 #[test]
+fn created_file_stays_private_with_its_last_content() {
+    let site = with(&[]);
+    apply(&site, "file: [{name: DIR/o/f, content: harmless}]");
+    set_mode(&site, "f", 0o644);
+    apply(&site, "file: [{name: DIR/o/f, content: password, mode: '0600'}]");
+    apply(&site, "file: [{name: DIR/o/f, state: exists, mode: '0600'}]");
+    apply(&site, "file: [{name: DIR/o/f, state: exists}]");
+    assert_eq!(disk(&site)["f"], (0o100_600, "password".to_owned()));
+}
+
+#[test]
+fn file_that_has_stayed_private_is_repaired_as_such() {
+    let site = with(&[]);
+    apply(&site, "file: [{name: DIR/o/f, content: password, mode: '0600'}]");
+    apply(&site, "file: [{name: DIR/o/f, content: password}]");
+    fs::remove_file(site.path("o/f")).unwrap();
+    apply(&site, "file: [{name: DIR/o/f, content: password}]");
+    assert_eq!(disk(&site)["f"].0, 0o100_600);
+}
+
+#[test]
 fn old_list_of_keys_returns_without_the_revoked_ones() {
     let site = with(&[("authorized_keys", "ssh-rsa AAAA1 ann\nssh-rsa AAAA2 bob\n")]);
     let keys = r#""ssh-rsa AAAA1 ann\nssh-rsa AAAA3 new\n""#;

@@ -2,7 +2,9 @@
 
 use support::{Agent, Site, State, StatusExt};
 
-use crate::undo::{apply, apply_and_hold, edit, has, names, once, put, removing, start, with};
+use crate::undo::{
+    apply, apply_and_hold, edit, has, names, once, put, removing, root_has_no_key, start, with,
+};
 
 const FILE: &str = "file: [{name: DIR/o/f, content: x}]";
 
@@ -141,13 +143,8 @@ fn resource_changes_nothing_without_its_entry() {
 #[test]
 #[ignore = "needs root"]
 fn last_key_of_root_is_held() {
-    if !nix::unistd::geteuid().is_root() {
-        return support::skip("needs root");
-    }
-    let home = nix::unistd::User::from_name("root").unwrap().unwrap().dir;
-    let own_keys = std::fs::read_to_string(home.join(".ssh/authorized_keys")).unwrap_or_default();
-    if own_keys.lines().any(|line| !line.is_empty() && !line.contains("command=\"")) {
-        return support::skip_even_in_ci("root has other keys");
+    if !root_has_no_key() {
+        return;
     }
 
     let site = with(&[]);

@@ -74,3 +74,18 @@ fn names(site: &Site) -> Vec<String> {
 fn has(log: &str, text: &str) {
     assert!(log.contains(text), "no `{text}` in:\n{log}");
 }
+
+/// Whether a test can give root its only key. Otherwise the test counts as skipped.
+pub(crate) fn root_has_no_key() -> bool {
+    if !nix::unistd::geteuid().is_root() {
+        support::skip("needs root");
+        return false;
+    }
+    let home = nix::unistd::User::from_name("root").expect("a lookup").expect("root").dir;
+    let keys = fs::read_to_string(home.join(".ssh/authorized_keys")).unwrap_or_default();
+    let has_key = keys.lines().any(|line| !line.is_empty() && !line.contains("command=\""));
+    if has_key {
+        support::skip_even_in_ci("root has other keys");
+    }
+    !has_key
+}

@@ -1,5 +1,6 @@
 //! Says what an undo would do, for `quorate undo` and for a plan.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -7,8 +8,10 @@ use crate::agent::executor::RunSurroundings;
 use quorate_base::ident::ResourceId;
 use quorate_base::secrets;
 use quorate_exchange::questions::WaitingUndo;
-use quorate_resources::graph::Graph;
-use quorate_resources::kind::ledger::{Entry, Fate, Ledger, Reason, Step, UNDO, UndoForecast};
+use quorate_resources::graph::{Graph, Vertex};
+use quorate_resources::kind::ledger::{
+    Entry, Fate, Ledger, OtherChanges, Reason, Step, UNDO, UndoForecast,
+};
 use quorate_resources::kind::{Context, PathsInGraph};
 use quorate_resources::undo;
 
@@ -44,14 +47,40 @@ impl Preview {
         all
     }
 
-    /// `site_changes` says that other resources change before the undos.
-    pub(in crate::agent) async fn forecasts(&self, site_changes: bool) -> Vec<UndoForecast> {
+    /// `changed` has the resources that are new, or have other fields.
+    pub(in crate::agent) async fn forecasts(&self, changed: &[&Vertex]) -> Vec<UndoForecast> {
+        let others = OtherChanges::of(changed.iter().copied());
         let mut all = Vec::new();
         for TrialStep { step, entries, held, cx } in self.steps() {
-            let forecast = step.forecast(entries, site_changes, &cx).await;
+            let mut forecast = step.forecast(entries.clone(), others, &cx).await;
+            let is_harmful = !forecast.returns.is_empty() || !forecast.harms.is_empty();
+            if is_harmful && let Some(heir) = self.heir(&step, &entries, changed).await {
+                let plan = Some(format!("{heir} takes over"));
+                forecast =
+                    UndoForecast { resource: step.resource, plan, ..UndoForecast::default() };
+            }
             all.push(UndoForecast { held: held.or(forecast.held.clone()), ..forecast });
         }
         all
+    }
+
+    /// The new line or setting that writes again what a step undoes.
+    async fn heir(
+        &self,
+        step: &Step,
+        entries: &[Entry],
+        changed: &[&Vertex],
+    ) -> Option<ResourceId> {
+        let path = Path::new(&entries.first()?.claim.object);
+        for vertex in changed.iter().filter(|vertex| vertex.resource.adds_to() == Some(path)) {
+            let graph = self.graph.clone();
+            let managed = PathsInGraph::new(move || graph.managed_paths());
+            let cx = self.around.dry_context(&self.graph, &vertex.id, managed);
+            if step.is_redone_by(entries, &*vertex.resource, &cx).await {
+                return Some(vertex.id.clone());
+            }
+        }
+        None
     }
 
     fn steps(&self) -> Vec<TrialStep> {

@@ -115,11 +115,13 @@ fn refuse(why: &str, harms: &Harms, output: &Output) -> CommandError {
 pub(super) fn change_lines(harms: &Harms, palette: Palette) -> String {
     let mut rows = Vec::new();
     for change in &harms.changes {
+        let details = harms.details_of(change);
         let action = match change.effect {
             Effect::StopsService => "stops    ",
             Effect::RemovesPackage => "removes  ",
-            Effect::RestoresAccess => "restores  the removed",
-            Effect::Reopens => "restores  earlier access:",
+            // The host has details only if the account is still there.
+            Effect::RestoresAccess if details.is_empty() => "restores  the removed",
+            Effect::RestoresAccess | Effect::Reopens => "restores  earlier access:",
             Effect::RestoresSudoRule => "restores  an older sudo rule:",
             Effect::RestoresSshSetting => "restores  an older ssh setting:",
             Effect::RestoresRelease => "restores  an older release:",
@@ -129,18 +131,17 @@ pub(super) fn change_lines(harms: &Harms, palette: Palette) -> String {
             Effect::Undoes => continue,
         };
         let mut text = format!("{action} {}", shown_path(&change.subject));
-        if let parts @ [_, ..] = harms.original_of(change) {
-            text += &format!(" ({})", paths(parts));
+        if !details.is_empty() {
+            text += &format!(" ({})", paths(details));
         }
         rows.push((change.host.to_string(), text));
     }
     lines(rows, palette) + &advice_to_forget(harms)
 }
 
-/// Names the way to drop resources from the site without the return of their originals.
+/// Names the way to drop resources from the site without the harm of their undos.
 fn advice_to_forget(harms: &Harms) -> String {
-    let returning = harms.changes.iter().filter(|it| it.effect == Effect::RestoresOriginal);
-    let resources = BTreeSet::from_iter(returning.map(|change| shown_path(&change.subject)));
+    let resources = BTreeSet::from_iter(harms.avoidable().into_iter().map(shown_path));
     if resources.is_empty() {
         return String::new();
     }
@@ -199,8 +200,9 @@ pub(super) fn add_to(document: &mut Json, harms: &Harms) {
             "host": it.host.as_str(), "effect": it.effect, "subject": it.subject,
             "needs_consent": it.demand.is_some(), "guess": harms.guessed.contains(it),
         });
-        if let parts @ [_, ..] = harms.original_of(it) {
-            entry["returns"] = json!(parts);
+        if let parts @ [_, ..] = harms.details_of(it) {
+            let key = if it.effect == Effect::RestoresOriginal { "returns" } else { "details" };
+            entry[key] = json!(parts);
         }
         entry
     };

@@ -109,6 +109,12 @@ pub struct Harms {
     pub guessed: BTreeSet<HarmfulChange>,
     /// What each [`Effect::RestoresOriginal`] brings back, by host and resource.
     originals: BTreeMap<(HostName, String), Vec<String>>,
+    /// What the other changes consist of, likewise.
+    details: BTreeMap<(HostName, String), Vec<String>>,
+    /// The resources that a host has said it would undo.
+    undone: BTreeSet<(HostName, String)>,
+    /// A rollback has no new site, so `forget` cannot change it.
+    pub is_rollback: bool,
     /// The lines of the code that a host has taken out of the guess, or has added to it.
     corrections: BTreeSet<String>,
     /// The lines of the commands and changes that the hosts have confirmed or added.
@@ -120,11 +126,28 @@ impl Harms {
         self.commands.is_empty() && self.changes.is_empty()
     }
 
-    /// What a change brings back from before quorate, in the words of its host.
-    pub fn original_of(&self, change: &HarmfulChange) -> &[String] {
+    /// What a change consists of, in the words of its host.
+    pub fn details_of(&self, change: &HarmfulChange) -> &[String] {
         let key = (change.host.clone(), change.subject.clone());
-        let own = self.originals.get(&key).filter(|_| change.effect == Effect::RestoresOriginal);
-        own.map_or(&[], Vec::as_slice)
+        let all = match change.effect {
+            Effect::RestoresOriginal => &self.originals,
+            _ => &self.details,
+        };
+        all.get(&key).map_or(&[], Vec::as_slice)
+    }
+
+    /// The resources whose harm comes from their undo, so that `forget` avoids it.
+    pub fn avoidable(&self) -> BTreeSet<&str> {
+        let mut resources = BTreeSet::new();
+        for change in &self.changes {
+            let is_undo = self.guessed.contains(change)
+                || self.undone.contains(&(change.host.clone(), change.subject.clone()));
+            // The cure for a misspelt host is to correct its name.
+            if is_undo && !self.is_rollback && change.effect != Effect::Undoes {
+                resources.insert(change.subject.as_str());
+            }
+        }
+        resources
     }
 
     /// The changes that the user must confirm.
@@ -173,9 +196,13 @@ impl Harms {
 
         for forecast in answer.iter().filter(|forecast| forecast.held.is_none()) {
             let mut effects = Vec::from_iter(forecast.harms.iter().copied().map(Effect::from));
+            let key = (host.clone(), forecast.resource.clone());
+            if forecast.changes && !(forecast.harms.is_empty() && forecast.returns.is_empty()) {
+                self.undone.insert(key.clone());
+            }
+            self.details.insert(key.clone(), forecast.details.clone());
             if !forecast.returns.is_empty() {
                 effects.push(Effect::RestoresOriginal);
-                let key = (host.clone(), forecast.resource.clone());
                 self.originals.insert(key, forecast.returns.clone());
             }
 
@@ -500,6 +527,29 @@ mod tests {
             assert_eq!(deploy.are_allowed_by(&plan.code()), is_allowed, "row {row}");
         }
         assert!(!same.are_allowed_by("0123456789ab"));
+    }
+
+    #[test]
+    fn forget_avoids_each_harm_of_an_undo_in_a_deploy() {
+        let host = HostName::parse("h1").unwrap();
+        let rule = UndoForecast {
+            resource: "line[sudo]".to_owned(),
+            changes: true,
+            harms: vec![UndoHarm::RestoresSudoRule],
+            ..UndoForecast::default()
+        };
+        let edited_key = UndoForecast {
+            resource: "ssh:authorized_key[ann]".to_owned(),
+            returns: vec!["no options".to_owned()],
+            ..UndoForecast::default()
+        };
+        let mut harms = answered(None);
+        assert_eq!(Vec::from_iter(harms.avoidable()), ["svc[a]"]);
+
+        harms.correct(&host, &[rule, edited_key], None);
+        assert_eq!(Vec::from_iter(harms.avoidable()), ["line[sudo]"]);
+        harms.is_rollback = true;
+        assert!(harms.avoidable().is_empty());
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::{Effect, Entry, Fate, Hold, UndoForecast, UndoHarm, Verb, Verdict};
+use super::{Effect, Entry, Fate, Hold, Reason, UndoForecast, UndoHarm, Verb, Verdict};
 use quorate_base::ident::counted;
 
 /// How many kept parts a step names. Those of an archive could displace all other events.
@@ -14,6 +14,10 @@ pub(super) struct Effects {
     verbs: Vec<Verb>,
     kept: Vec<String>,
     harms: Vec<UndoHarm>,
+    details: Vec<String>,
+    /// The object of the last harmful change.
+    harmed: Option<String>,
+    is_rollback: bool,
     /// The states from before quorate that come back.
     returns: Vec<String>,
     /// The reasons to keep that an operator must see before a deploy or a rollback.
@@ -43,7 +47,12 @@ impl Effects {
             }
         }
 
+        self.is_rollback |= entry.fate == Fate::Due(Reason::Rollback);
         let fate = match effect {
+            // What stays is the rule that has just returned, and the harm says so.
+            Effect::StillOpen(_) if self.harmed.as_ref() == Some(&claim.object) => {
+                Fate::Done { changed: false }
+            }
             Effect::Nothing => Fate::Done { changed: false },
             Effect::Undone(verb) => {
                 if !self.verbs.contains(&verb) {
@@ -55,7 +64,13 @@ impl Effects {
                 if !self.harms.contains(&harm) {
                     self.harms.push(harm);
                 }
+                self.harmed = Some(claim.object.clone());
                 return self.add(entry, Effect::Undone(verb));
+            }
+            Effect::Detailed(effect, details) => {
+                let room = NAMED_MAX.saturating_sub(self.details.len());
+                self.details.extend(details.into_iter().take(room).map(|it| with_path(entry, it)));
+                return self.add(entry, *effect);
             }
             Effect::Partly(verb, kept) => {
                 self.kept.extend(kept);
@@ -136,6 +151,10 @@ impl Effects {
     pub(super) fn forecast(mut self, resource: String, site_changes: bool) -> UndoForecast {
         let warnings = std::mem::take(&mut self.warnings);
         self.kept.retain(|why| !warnings.contains(why));
+        if self.harms.is_empty() && !self.is_rollback {
+            self.returns.append(&mut self.details);
+        }
+
         UndoForecast {
             resource,
             plan: Some(self.plan()),
@@ -143,6 +162,7 @@ impl Effects {
             is_uncertain: self.error.is_some() || (self.is_needed && site_changes),
             held: None,
             harms: self.harms,
+            details: self.details,
             returns: self.returns,
             warnings,
         }
@@ -159,7 +179,7 @@ fn with_path(entry: &Entry, text: String) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ledger::{Claim, Owner, Part};
+    use crate::ledger::{Claim, Owner, PUT_BACK, Part};
 
     fn entry() -> Entry {
         Entry::new("file", Claim::new("/f", Part::Existence), false.into(), Owner::default().into())
@@ -171,6 +191,25 @@ mod tests {
         all.add(&entry(), Effect::Held);
         assert_eq!(all.fates, [(0, Fate::Held(Hold::Lockout))]);
         assert_eq!(all.verdicts(), [(Verdict::Held, Hold::Lockout.to_string())]);
+    }
+
+    #[test]
+    fn rule_that_returns_is_not_said_to_stay() {
+        let rule = Effect::Harmful(PUT_BACK, UndoHarm::RestoresSudoRule);
+        let mut all = Effects::default();
+        all.add(&entry(), rule.with_details(vec!["its rule".to_owned()]));
+        all.add(&entry(), Effect::StillOpen("a sudo rule stays".to_owned()));
+
+        let forecast = all.forecast(String::new(), false);
+        assert_eq!(forecast.details, ["/f: its rule"]);
+        assert_eq!([forecast.warnings, forecast.returns], [[""; 0]; 2]);
+    }
+
+    #[test]
+    fn change_with_details_and_no_harm_is_a_return() {
+        let mut all = Effects::default();
+        all.add(&entry(), Effect::Undone(PUT_BACK).with_details(vec!["off".to_owned()]));
+        assert_eq!(all.forecast(String::new(), false).returns, ["/f: off"]);
     }
 
     #[test]

@@ -2,6 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::graph::Vertex;
+use crate::kinds::account::access::may_open_a_way;
+
 /// A harm that an undo does, or a resource whose earlier fields return in a rollback.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -23,6 +26,29 @@ pub enum Passage {
     Returns,
 }
 
+/// What a deploy or a rollback changes on a host before its undos.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum OtherChanges {
+    Nothing,
+    /// Only resources that cannot give anybody a way into the host.
+    Unrelated,
+    MayGiveAccess,
+}
+
+impl OtherChanges {
+    /// `changed` has the resources that are new, or have other fields.
+    pub fn of<'g>(changed: impl Iterator<Item = &'g Vertex>) -> OtherChanges {
+        let of_one = |vertex| {
+            if may_open_a_way(vertex) {
+                OtherChanges::MayGiveAccess
+            } else {
+                OtherChanges::Unrelated
+            }
+        };
+        changed.map(of_one).max().unwrap_or(OtherChanges::Nothing)
+    }
+}
+
 /// The result of a dry run for one resource.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -39,6 +65,8 @@ pub struct UndoForecast {
     /// Why the undo will wait for an operator.
     pub held: Option<String>,
     pub harms: Vec<UndoHarm>,
+    /// What those harms consist of, such as the sudo rule that returns.
+    pub details: Vec<String>,
     /// The other states from before quorate that come back, such as `its old content`. They are no
     /// [`UndoHarm`], because an older client would reject the whole answer for a new one.
     pub returns: Vec<String>,

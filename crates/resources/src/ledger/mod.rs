@@ -35,7 +35,7 @@ use sha2::{Digest, Sha256};
 pub use self::entry::{Basis, Deploy, Entry, Fate, Hold, Owner, Part, Reason};
 pub(crate) use self::entry::{Claim, fields_of, stored};
 pub use self::file::{Entries, Ledger, Revision, View};
-pub use self::forecast::{Passage, UndoForecast, UndoHarm};
+pub use self::forecast::{OtherChanges, Passage, UndoForecast, UndoHarm};
 pub(crate) use self::needs::Needs;
 pub(crate) use self::profile::{Patience, Profile, Room, Stage};
 pub use self::recorder::{Describer, Recorder};
@@ -134,6 +134,17 @@ pub trait Undo: Debug + Sync {
         true
     }
 
+    /// What the returning fields of a user really do, if its account has never gone.
+    fn change_of_staying_account(&self, _id: &ResourceId, _fields: &Fields) -> Option<String> {
+        None
+    }
+
+    /// The state from before quorate that a resource brings back by itself, if its fields change
+    /// from `old` to `new`. Without the entry of the host, this says what may come back.
+    fn returning_by_edit(&self, _old: &Fields, _new: &Fields, _: Option<&Entry>) -> Option<String> {
+        None
+    }
+
     /// Whether these fields name a version that may no longer be available.
     fn pins_version(&self, _fields: &Fields) -> bool {
         false
@@ -207,6 +218,9 @@ pub enum Effect {
     Undone(Verb),
     /// The part is undone, and that does harm.
     Harmful(Verb, UndoHarm),
+    /// A change, with words for a preview. They describe the harm of the step. If that does none,
+    /// they name a state from before quorate.
+    Detailed(Box<Effect>, Vec<String>),
     /// Some paths of the part stay. Each text names one, and gives the reason.
     Partly(Verb, Vec<String>),
     /// The part stays, for this reason.
@@ -234,6 +248,16 @@ impl Effect {
         match (self, harm) {
             (Effect::Undone(verb), Some(harm)) => Effect::Harmful(verb, harm),
             (effect, _) => effect,
+        }
+    }
+
+    /// Says what a change consists of.
+    pub(crate) fn with_details(self, details: Vec<String>) -> Effect {
+        match self {
+            Effect::Undone(_) | Effect::Harmful(..) if !details.is_empty() => {
+                Effect::Detailed(Box::new(self), details)
+            }
+            effect => effect,
         }
     }
 

@@ -8,8 +8,8 @@ use async_trait::async_trait;
 
 use super::effects::Effects;
 use super::{
-    BlockingUndo, Claim, Effect, Entry, Fate, Job, Ledger, Needs, Part, Reason, UndoForecast,
-    replacement,
+    BlockingUndo, Claim, Effect, Entry, Fate, Job, Ledger, Needs, OtherChanges, Part, Reason,
+    UndoForecast, replacement,
 };
 use crate::kind::{Context, InGraph, Outcome, Resource, Watch};
 use crate::kinds::account::access::ONE_AT_A_TIME;
@@ -60,6 +60,8 @@ impl std::fmt::Debug for Step {
 /// The parts of a file that stay if another part does. The old mode could open that one to others.
 const FOLLOW_CONTENT: [Part; 4] = [Part::Existence, Part::Owner, Part::Group, Part::Mode];
 
+const MAY_BE_HELD: &str = "its undo will be held, unless this deploy gives another way to log in";
+
 /// The entries that a step has yet to undo.
 pub(super) type Queue = Box<dyn Iterator<Item = Entry> + Send>;
 
@@ -78,7 +80,9 @@ impl Step {
 
         let before = replacement::look(path).await;
         let effect = undo.undo(job).await?;
-        if let (Effect::Undone(_) | Effect::Harmful(..), Some(before)) = (&effect, before) {
+        if let (Effect::Undone(_) | Effect::Harmful(..) | Effect::Detailed(..), Some(before)) =
+            (&effect, before)
+        {
             self.ledger.asides.note(job.entry.n, path, before).await;
         }
         Ok(effect)
@@ -177,12 +181,11 @@ impl Step {
         self.undo_all(Box::new(entries.into_iter()), &cx).await.plan()
     }
 
-    /// Says what the undo of these entries would do to the host. `site_changes` says that other
-    /// resources run before it.
+    /// Says what the undo of these entries would do to the host.
     pub async fn forecast(
         &self,
         entries: Vec<Entry>,
-        site_changes: bool,
+        others: OtherChanges,
         cx: &Context,
     ) -> UndoForecast {
         let cx = Context { apply: false, ..cx.clone() };
@@ -194,11 +197,38 @@ impl Step {
             all = self.undo_all(Box::new(entries.into_iter().map(confirmed)), &cx).await;
         }
 
-        let mut forecast = all.forecast(self.resource.clone(), site_changes);
-        if locks_out && !site_changes {
+        let mut forecast = all.forecast(self.resource.clone(), others != OtherChanges::Nothing);
+        if locks_out && others == OtherChanges::MayGiveAccess {
+            forecast.warnings.push(MAY_BE_HELD.to_owned());
+        } else if locks_out {
             forecast.held = Some(super::Hold::Lockout.to_string());
         }
         forecast
+    }
+
+    /// Undoes the due entries. If one of them would lock the administrators out, all are held.
+    async fn undo_or_hold(&self, cx: &Context) -> Effects {
+        // The dry run must still be right when the real one reaches its last entry.
+        static TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+        let may_lock_out = |entry: &Entry| {
+            entry.fate == Fate::Due(Reason::Gone) && super::profile(entry).concerns_access
+        };
+        if !self.has_entry(may_lock_out) {
+            return self.undo_all(self.due(), cx).await;
+        }
+
+        let _turn = TURN.lock().await;
+        let kept = Arc::new(Mutex::new(self.kept().clone()));
+        let dry = Context { apply: false, validation: None, ..cx.clone() };
+        if !(Step { kept, ..self.clone() }).undo_all(self.due(), &dry).await.is_held {
+            return self.undo_all(self.due(), cx).await;
+        }
+
+        let mut all = Effects::default();
+        for entry in self.due() {
+            all.add(&entry, Effect::Held);
+        }
+        all
     }
 
     /// Reads each entry only when its turn comes, because a new graph may claim it again.
@@ -288,7 +318,7 @@ impl Resource for Step {
             self.prepare_change(cx).await?;
         }
 
-        let all = self.undo_all(self.due(), cx).await;
+        let all = self.undo_or_hold(cx).await;
         let done = all.done().or_else(|| had_changed.then(|| "reverted".to_owned()));
         let mut verdicts = all.verdicts();
         if verdicts.is_empty() && is_gone && !had_changed && all.error.is_none() {

@@ -142,6 +142,26 @@ impl OldEdits {
     }
 }
 
+impl Step {
+    /// Whether a new edit writes again all that these entries undo, so that the file stays as it is.
+    pub async fn is_redone_by(&self, entries: &[Entry], new: &dyn Resource, cx: &Context) -> bool {
+        let mut all = Vec::new();
+        for entry in entries.iter().filter(|entry| !entry.claim.aspect.is_frame()) {
+            if !entry.claim.aspect.is_edit() || entry.claim.path() != new.adds_to() {
+                return false;
+            }
+            let job = Job { entry: entry.clone(), cx: cx.clone(), needs: self.needs.clone() };
+            all.push(OldEdit { step: Arc::new(self.clone()), job, is_certain: true });
+        }
+
+        let old =
+            Arc::new(OldEdits { all: all.into(), chosen: Vec::new(), effects: Mutex::default() });
+        let dry = Context { apply: false, replaces: Some(old.clone()), ..cx.clone() };
+        // Without effects, the run has left the old edits out of its plan.
+        new.run(&dry).await == Ok(Outcome::Unchanged) && !old.effects().is_empty()
+    }
+}
+
 /// Which of the possible predecessors each attempt takes out. They may belong to another heir, and
 /// must stay if that one is rejected. So only a sole heir starts with all of them.
 fn attempts(possible: Vec<usize>, is_sole_heir: bool) -> Vec<Vec<usize>> {

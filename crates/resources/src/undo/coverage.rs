@@ -148,6 +148,11 @@ impl<'a> Coverage<'a> {
             .or_else(|| self.below(claim).next().map(|(_, id)| id))
     }
 
+    /// A resource that needs the very path of a claim.
+    pub(super) fn keeper(&self, claim: &Claim) -> Option<&'a ResourceId> {
+        self.paths.get(&claim.object).copied()
+    }
+
     fn add(&mut self, id: &'a ResourceId, fields: &'a Fields, receives: bool) {
         self.resources.insert(id, (fields, receives || fields.contains_key(WAITS)));
         if let Some(path) = creates(fields) {

@@ -86,6 +86,11 @@ fn fates(entries: &Entries, now: &Situation<'_>) -> Plan {
         own.map(|entry| entry.claim.object.as_str()).collect::<HashSet<_>>()
     });
     let private_paths = LazyCell::new(|| privacy::private_paths(entries.values()));
+    let filled_paths = LazyCell::new(|| privacy::filled_paths(entries.values()));
+    let filler_of = |claim: &Claim| {
+        let keeper = || coverage.keeper(claim).filter(|_| filled_paths.contains(&*claim.object));
+        coverage.filler(claim).or_else(keeper)
+    };
     let mut plan = Plan::default();
     let mut handovers = Handovers::default();
     let mut gone = Vec::new();
@@ -101,11 +106,12 @@ fn fates(entries: &Entries, now: &Situation<'_>) -> Plan {
         }
         // The old rights return with the last resource that fills the file, or in a rollback.
         if cover.is_none()
-            && entry.fate == Fate::Managed
+            && (entry.fate == Fate::Managed
+                || (entry.fate == Fate::Left && is_taken_up_again(entry, now.history)))
             && entry.owner.gone
             && !now.history.is_rolled_back(entry.deploy.as_ref())
             && privacy::undo_opens(entry, || private_paths.contains(&*entry.claim.object))
-            && let Some(filler) = coverage.filler(&entry.claim)
+            && let Some(filler) = filler_of(&entry.claim)
         {
             cover = Some(Cover::Whole(filler));
             plan.private.push(entry.n);

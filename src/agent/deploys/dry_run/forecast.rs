@@ -3,7 +3,7 @@
 //! The answer comes from the same plan and the same undos as the real run. It fails if the host
 //! cannot know, and the operator then gets a guess from the site.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{DryRun, ExpandedSite, OutputValues};
@@ -14,10 +14,10 @@ use quorate_base::{secrets, task};
 use quorate_exchange::deploy::{self, Deploys, Directory, RunningDeploy};
 use quorate_exchange::questions::PlannedChange;
 use quorate_resources::graph::{Graph, Vertex};
-use quorate_resources::ledger::{self, Deploy, Entry, Passage, UndoForecast, UndoHarm};
+use quorate_resources::ledger::{self, Deploy, Entry, Fate, Part, Passage, UndoForecast, UndoHarm};
 use quorate_resources::undo::History;
 
-const STAYS_PRIVATE: &str = "it stays private, because the site still fills it";
+const AS_DECLARED: &str = "as the earlier deploy declares it";
 
 /// The forecasts by the names of their resources.
 #[derive(Default)]
@@ -56,26 +56,35 @@ impl DryRun {
         let plan = self.plan_undos(&graph, &source, &sha256, history);
         let mut entries = plan.revision.changed;
         entries.retain(Entry::is_waiting);
-        let site_changes = graph.vertices.values().any(|vertex| self.has_other_fields(vertex));
+        let vertices = graph.vertices.values().map(|vertex| &**vertex);
+        let changed = Vec::from_iter(vertices.filter(|vertex| self.has_other_fields(vertex)));
         let ledger = self.ledger.clone();
         let preview =
             Preview { entries, ledger, graph: graph.clone(), around: self.around.clone() };
 
         let mut all = Forecasts::default();
-        for forecast in preview.forecasts(site_changes).await {
+        for forecast in preview.forecasts(&changed).await {
             all.0.insert(forecast.resource.clone(), forecast);
         }
-        self.note_private_files(&plan.private, &graph, &mut all);
+        let private = self.entries(&plan.private);
+        self.note_staying_rights(&private, &mut all);
+        self.note_staying_accounts(&changed, &mut all);
         if matches!(change, PlannedChange::Rollback { .. }) {
+            Self::note_lost_modes(&private, &graph, &mut all);
             self.note_returning_access(&graph, &mut all).await;
             self.note_dead_ends(&graph, &mut all).await;
         } else {
+            self.note_returns_by_edits(&changed, &mut all);
             self.note_one_way_upgrades(&graph, &mut all).await;
         }
 
         let mut all = Vec::from_iter(all.0.into_values());
-        for UndoForecast { plan, warnings, returns, .. } in &mut all {
-            plan.iter_mut().chain(warnings).chain(returns).for_each(secrets::hide_in);
+        for UndoForecast { plan, warnings, returns, details, .. } in &mut all {
+            plan.iter_mut()
+                .chain(warnings)
+                .chain(returns)
+                .chain(details)
+                .for_each(secrets::hide_in);
         }
         Ok(all)
     }
@@ -106,14 +115,82 @@ impl DryRun {
         Ok((directory, history))
     }
 
+    /// The entries with these numbers, as the ledger has them now.
+    fn entries(&self, numbers: &[u64]) -> Vec<Entry> {
+        self.ledger.with(|all| numbers.iter().filter_map(|n| all.get(n).cloned()).collect())
+    }
+
     /// Names the resources that stop declaring an owner or a mode, which stays nevertheless.
-    fn note_private_files(&self, numbers: &[u64], graph: &Graph, all: &mut Forecasts) {
-        let owners: BTreeSet<ResourceId> = self.ledger.with(|entries| {
-            numbers.iter().filter_map(|n| Some(entries.get(n)?.owner.id())).collect()
-        });
-        for id in owners {
-            if graph.vertices.get(&id).is_none_or(|vertex| self.has_other_fields(vertex)) {
-                all.of(id.to_string()).warnings.push(STAYS_PRIVATE.to_owned());
+    fn note_staying_rights(&self, entries: &[Entry], all: &mut Forecasts) {
+        for entry in entries {
+            // Rights that an earlier deploy has dropped belong to another resource by now.
+            let id = entry.owner.id();
+            let running = self.running.vertices.get(&id).zip(ledger::of(id.kind()));
+            if !running
+                .is_some_and(|(old, undo)| undo.claims(&id, &old.fields).contains(&entry.claim))
+            {
+                continue;
+            }
+
+            let warnings = &mut all.of(id.to_string()).warnings;
+            let text = entry.why_rights_stay();
+            if !warnings.contains(&text) {
+                warnings.push(text);
+            }
+        }
+    }
+
+    /// Names the paths that were private under the earlier deploy, although it declares no mode.
+    /// Only a `file` with a content gives its path that mode again.
+    fn note_lost_modes(entries: &[Entry], graph: &Graph, all: &mut Forecasts) {
+        for entry in entries.iter().filter(|entry| entry.fate == Fate::Left) {
+            let writes_content = |vertex: &Arc<Vertex>| {
+                let undo = ledger::of(vertex.id.kind()).filter(|_| vertex.id.kind() == "file");
+                let claims = undo.map(|undo| undo.claims(&vertex.id, &vertex.fields));
+                let mut claims = claims.into_iter().flatten();
+                claims.any(|it| it.aspect == Part::Content && it.object == entry.claim.object)
+            };
+            if graph.vertices.values().any(writes_content) {
+                continue;
+            }
+
+            let forecast = all.of(entry.owner.resource.clone());
+            if !forecast.harms.contains(&UndoHarm::RestoresAccess) {
+                forecast.harms.push(UndoHarm::RestoresAccess);
+            }
+            let path = &entry.claim.object;
+            forecast.details.push(format!("{path} is no longer private, because it has no `mode`"));
+        }
+    }
+
+    /// Names the resources whose own new fields bring back a state from before quorate.
+    fn note_returns_by_edits(&self, changed: &[&Vertex], all: &mut Forecasts) {
+        for new in changed {
+            let old = self.running.vertices.get(&new.id);
+            let Some((old, undo)) = old.zip(ledger::of(new.id.kind())) else { continue };
+            if undo.returning_by_edit(&old.fields, &new.fields, None).is_none() {
+                continue;
+            }
+
+            let claims = undo.claims(&new.id, &new.fields);
+            let returning = self.ledger.with(|entries| {
+                let mut own = entries.values().filter(|entry| claims.contains(&entry.claim));
+                own.find_map(|entry| undo.returning_by_edit(&old.fields, &new.fields, Some(entry)))
+            });
+            if let Some(what) = returning {
+                all.of(new.id.to_string()).returns.push(what);
+            }
+        }
+    }
+
+    /// The site cannot tell whether a user that returns has lost its account, or only a group.
+    fn note_staying_accounts(&self, changed: &[&Vertex], all: &mut Forecasts) {
+        for new in changed.iter().filter(|new| !self.running.vertices.contains_key(&new.id)) {
+            let undo = ledger::of(new.id.kind());
+            if let Some(what) =
+                undo.and_then(|it| it.change_of_staying_account(&new.id, &new.fields))
+            {
+                all.of(new.id.to_string()).details.push(what);
             }
         }
     }
@@ -132,6 +209,9 @@ impl DryRun {
             let forecast = all.of(vertex.id.to_string());
             if gives_access && !forecast.harms.contains(&harm) {
                 forecast.harms.push(harm);
+                if harm != UndoHarm::RestoresAccess {
+                    forecast.details.push(AS_DECLARED.to_owned());
+                }
             }
         }
     }

@@ -98,7 +98,7 @@ impl Checked {
             match answers.0.get(&host) {
                 Some(Ok(answer)) => self.take_answer(&host, answer),
                 // Nothing is undone there, so nothing is a guess.
-                Some(Err(_)) if self.only_upgrading.contains(&host) => {}
+                Some(Err(_)) if self.asked_without_undos.contains(&host) => {}
                 Some(Err(why)) => drop(self.unanswered.insert(host, why.clone())),
                 None => {}
             }

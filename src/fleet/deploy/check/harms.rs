@@ -12,11 +12,12 @@ use crate::fleet::CommandError;
 use crate::fleet::deploy::source;
 use crate::fleet::known::{Known, read_directory};
 use quorate_base::ident::{HostName, ResourceId, shown};
-use quorate_base::spec::{Fields, UndoWhen};
+use quorate_base::spec::{Fields, UndoWhen, Value};
 use quorate_base::store::Store;
 use quorate_exchange::deploy::consent::Demand;
 use quorate_exchange::deploy::harm::{Effect, HarmfulChange, Inventory, NewAccess};
 use quorate_exchange::deploy::preview::{Difference, Preview, ResourceChange};
+use quorate_resources::graph::ResourceSpec;
 use quorate_resources::kind::{Harm, Stake, str_field};
 use quorate_resources::ledger::{self, Passage, UndoHarm};
 
@@ -49,6 +50,12 @@ pub(super) fn pins(part: &Part) -> impl Iterator<Item = (&ResourceId, &Fields)> 
     resources
         .map(|spec| (&spec.id, &spec.fields))
         .filter(|(id, fields)| ledger::of(id.kind()).is_some_and(|undo| undo.pins_version(fields)))
+}
+
+/// Whether a resource without `once` has a content or a password to write.
+fn writes_over_others(spec: &ResourceSpec) -> bool {
+    let written = ["content", "source", "template", "fragments", "url", "password"];
+    !ledger::removes(&spec.fields) && written.iter().any(|name| spec.fields.contains_key(name))
 }
 
 impl Checked {
@@ -148,8 +155,35 @@ impl Checked {
     pub(super) fn note_upgrades(&mut self, host: &HostName, old: &Part, new: &Part) {
         let earlier = BTreeMap::from_iter(pins(old));
         let has_new_pin = pins(new).any(|(id, fields)| earlier.get(id) != Some(&fields));
-        if has_new_pin && self.questioned.insert(host.clone()) {
-            self.only_upgrading.insert(host.clone());
+        if has_new_pin {
+            self.ask_without_undos(host);
+        }
+    }
+
+    fn ask_without_undos(&mut self, host: &HostName) {
+        if self.questioned.insert(host.clone()) {
+            self.asked_without_undos.insert(host.clone());
+        }
+    }
+
+    /// Notes the fields whose loss changes the host without any undo.
+    pub(super) fn note_dropped_fields(&mut self, host: &HostName, old: &Part, new: &Part) {
+        let (Some(old), Some(new)) = (&old.program, &new.program) else { return };
+        let earlier = BTreeMap::from_iter(old.resources.iter().map(|it| (&it.id, &it.fields)));
+        let is_once =
+            |fields: &Fields| fields.get("once").is_some_and(|it| *it != Value::Bool(false));
+
+        for spec in &new.resources {
+            let Some(fields) = earlier.get(&spec.id).filter(|old| ***old != spec.fields) else {
+                continue;
+            };
+            if is_once(fields) && !is_once(&spec.fields) && writes_over_others(spec) {
+                self.overwritten.push((host.clone(), spec.id.clone()));
+            }
+            let undo = ledger::of(spec.id.kind());
+            if undo.is_some_and(|it| it.returning_by_edit(fields, &spec.fields, None).is_some()) {
+                self.ask_without_undos(host);
+            }
         }
     }
 
@@ -220,6 +254,10 @@ impl Checked {
                 // The host knows whether the user or the key has really gone.
                 let is_guess = self.judged_by_hosts.contains(&(host.clone(), id.clone()));
                 self.add_harm(&host, Effect::RestoresAccess, id.to_string(), is_guess);
+                // The answer says whether the account has gone, or only one of its groups.
+                if !is_rollback && id.kind() == "user" {
+                    self.ask_without_undos(&host);
+                }
             }
         }
         Ok(())

@@ -103,8 +103,8 @@ pub(crate) struct Checked {
     undo_effects: BTreeMap<HostName, BTreeMap<ResourceId, String>>,
     /// The hosts whose past decides what the change does to them.
     questioned: BTreeSet<HostName>,
-    /// Those of them that undo nothing, and only say whether an upgrade has a way back.
-    only_upgrading: BTreeSet<HostName>,
+    /// Those of them that undo nothing, so that nothing is a guess without their answer.
+    asked_without_undos: BTreeSet<HostName>,
     /// The resources that a rollback applies again, and whose hosts say what that does.
     judged_by_hosts: BTreeSet<(HostName, ResourceId)>,
     /// What those hosts have answered, by resource.
@@ -113,6 +113,8 @@ pub(crate) struct Checked {
     pub(crate) unanswered: BTreeMap<HostName, String>,
     /// The resources whose undo may bring back an older rule, on the hosts without an answer.
     pub(crate) doubtful: BTreeMap<HostName, Vec<ResourceId>>,
+    /// The resources that lose `once`.
+    pub(crate) overwritten: Vec<(HostName, ResourceId)>,
     inputs: Inputs,
 }
 
@@ -277,6 +279,7 @@ pub(crate) async fn check(
     }
     let mut checked = compare(known, &change, &switches, &deploys);
     checked.warnings.insert_str(0, &unreadable);
+    checked.harms.is_rollback = change.new.is_none();
     checked.warn_about_consent();
     checked.keep_permitted_moves(store).await;
     checked.note_returning_access(store, known, &switches, change.new.is_none()).await?;
@@ -412,6 +415,9 @@ fn compare(
         checked.note_harms(&host, own, &fates, &preview, known);
         if let [Some(old), new] = own {
             checked.note_reopenings(&host, old, new, change.new.is_none());
+        }
+        if let [Some(old), Some(new)] = own {
+            checked.note_dropped_fields(&host, old, new);
         }
         if let ([Some(old), Some(new)], Some(_)) = (own, change.new) {
             checked.note_upgrades(&host, old, new);

@@ -4,8 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use super::database::{Database, User};
+use crate::graph::Vertex;
 use crate::kind::Context;
+use crate::kind::puppet::PUPPET;
 use crate::kinds::authorized_key::{KeyEntry, has_key};
+use crate::kinds::pkg;
 use crate::machine::small_file;
 
 /// Hold this from the question until the change, or two administrators could go at once.
@@ -40,6 +43,19 @@ pub(crate) fn depends_on(path: &Path) -> bool {
     path == Path::new(SUDOERS)
         || path.parent() == Some(Path::new(MORE_SUDOERS))
         || name.starts_with(b"authorized_keys")
+}
+
+/// Whether a new version of this resource could lift the hold of an undo that locks out.
+pub(crate) fn may_open_a_way(vertex: &Vertex) -> bool {
+    match vertex.id.kind() {
+        "user" | "group" | "ssh:authorized_key" | "exec" | PUPPET => true,
+        "pkg" => pkg::gives_a_way_in(vertex.id.name()),
+        "svc" => is_server(vertex.id.name()),
+        _ => {
+            let copies = vertex.resource.copies_directory();
+            copies || vertex.resource.hints().path.is_some_and(|path| depends_on(&path))
+        }
+    }
 }
 
 /// Whether the unit, with or without its suffix, is an ssh server.

@@ -87,6 +87,15 @@ fn harm_of_change(
     is_harmful.then_some(harm)
 }
 
+/// The rules or settings that return and that go if a file changes from `now` to `older`.
+fn changed_rules(now: &[u8], older: &[u8]) -> Vec<String> {
+    let now = rules(now);
+    let older = rules(older);
+    let returning = older.difference(&now).map(|rule| format!("`{rule}` returns"));
+    let going = now.difference(&older).map(|rule| format!("`{rule}` goes"));
+    returning.chain(going).collect()
+}
+
 /// The key of a line, whatever its options and its comment are.
 fn key_of(line: &str) -> &str {
     line.split(' ').find(|word| word.starts_with("AAAA")).unwrap_or(line)
@@ -120,7 +129,12 @@ pub(crate) fn review(
 ) -> (Vec<u8>, Effect) {
     let harm = harm_of_change(path, now, &older, &job.needs.ssh_keywords);
     if harm != Some(UndoHarm::RestoresAccess) || job.is_rollback() {
-        return (older, Effect::Undone(verb).with_harm(harm));
+        let details = match harm {
+            None | Some(UndoHarm::RestoresAccess) => Vec::new(),
+            Some(_) if job.entry.owner.secret => vec!["its old lines".to_owned()],
+            Some(_) => changed_rules(now, &older),
+        };
+        return (older, Effect::Undone(verb).with_harm(harm).with_details(details));
     }
 
     let content = without_revoked_keys(now, &older);
@@ -169,6 +183,12 @@ mod tests {
             let harm = harm_of_change(Path::new(path), now.as_bytes(), older.as_bytes(), &declared);
             assert_eq!(harm.is_some(), is_harmful, "{path}: {now:?} -> {older:?}");
         }
+    }
+
+    #[test]
+    fn returning_and_going_rules_are_named() {
+        let changed = changed_rules(b"Port 22\nAllowUsers ann\n", b"# old\nPort  22\nUseDNS yes\n");
+        assert_eq!(changed, ["`UseDNS yes` returns", "`AllowUsers ann` goes"]);
     }
 
     #[test]

@@ -211,6 +211,24 @@ impl Undo for Users {
         returning.iter().any(|(field, old)| withheld_access(name, field, old, &database).is_some())
     }
 
+    fn change_of_staying_account(&self, id: &ResourceId, fields: &Fields) -> Option<String> {
+        let user = Wanted::read(id, fields).ok().filter(|user| user.present)?;
+        let database = Database::read().ok()?;
+        let name = id.name();
+        if value(name, &Part::Existence, &database) == false {
+            return None;
+        }
+
+        let mut groups = Vec::from_iter(user.groups.iter().flatten());
+        groups.retain(|group| {
+            value(name, &Part::Field(format!("{MEMBER}{group}")), &database) == false
+        });
+        if groups.is_empty() {
+            return Some("the account has stayed".to_owned());
+        }
+        Some(format!("it joins {} again", listed(groups.into_iter())))
+    }
+
     async fn undo(&self, job: &Job) -> Result<Effect, String> {
         let _turn = TURN.lock().await;
         let database = Database::read()?;

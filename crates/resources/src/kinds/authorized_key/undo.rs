@@ -125,6 +125,28 @@ impl Undo for Keys {
         gives_key.then_some(UndoHarm::RestoresAccess)
     }
 
+    fn returning_by_edit(
+        &self,
+        old: &Fields,
+        new: &Fields,
+        entry: Option<&Entry>,
+    ) -> Option<String> {
+        let is_unrestricted =
+            |line: &str| KeyLine::parse(line).is_some_and(|it| it.options.is_empty());
+        let (old_key, old_line) = read_line(&mut Reader::new(old))?;
+        let (new_key, new_line) = read_line(&mut Reader::new(new))?;
+        if old_key != new_key || ledger::removes(new) {
+            return None;
+        }
+
+        let was_unrestricted = match entry {
+            Some(entry) => is_unrestricted(&entry.before::<Before>().ok()?.line?),
+            None => true,
+        };
+        let returns = was_unrestricted && !is_unrestricted(&old_line) && is_unrestricted(&new_line);
+        returns.then(|| "the key works without options again".to_owned())
+    }
+
     async fn undo(&self, job: &Job) -> Result<Effect, String> {
         job.blocking(undo).await
     }

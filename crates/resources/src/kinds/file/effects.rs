@@ -18,6 +18,7 @@ use super::entry::{DirEntry, EntryKind, Filling, Unsteady};
 use super::job::{Job, Trouble, os_reason};
 use super::mirror::{Mirror, managed_below};
 use super::plan::{Action, Body, Ids, Observed, Rights, State, Wanted, describe, in_turn, plan};
+use super::privacy;
 use super::root::Root;
 use super::snapshot::{DIRECTORY, MISSING, link_token};
 use super::staged;
@@ -104,7 +105,8 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcome
     if wanted.once && matches!(observed, Observed::File { .. } | Observed::Link { .. }) {
         return Err(Trouble::Raced(format!("another program keeps creating {name}")));
     }
-    let rights = Rights { ids, mode: wanted.mode_for(&observed, ids, material.mode(&observed)) };
+    let mode = wanted.mode_for(&observed, ids, material.mode(&observed));
+    let rights = Rights { ids, mode: mode.or_else(|| kept_mode(path, wanted, &observed, job)) };
     let actions = match plan(&observed, wanted, rights) {
         Ok(actions) => actions,
         Err(problem) if matches!(observed, Observed::Missing | Observed::Orphan) => {
@@ -207,6 +209,18 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcome
         (false, true) => Outcome::Changed(words),
         (false, false) => Outcome::WouldChange(words),
     })
+}
+
+/// The mode for new content in a file that has stayed private after the site has dropped `mode`.
+fn kept_mode(path: &Path, wanted: &Wanted, observed: &Observed, job: &Job<'_>) -> Option<u32> {
+    let differs = matches!(
+        observed,
+        Observed::Missing | Observed::Orphan | Observed::File { same: false, .. }
+    );
+    if !differs || !wanted.has_content() || wanted.directory {
+        return None;
+    }
+    privacy::kept_mode(path, job.recorder?)
 }
 
 /// Writes the temporary file, which the agent then syncs and renames together with others. Returns

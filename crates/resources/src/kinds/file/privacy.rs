@@ -1,9 +1,10 @@
 //! Decides whether an old owner, group or mode would open a path to further users.
 
 use std::collections::HashSet;
+use std::path::Path;
 
 use super::snapshot::Snapshot;
-use crate::ledger::{Entry, Part};
+use crate::ledger::{Claim, Entry, Fate, Part, Recorder};
 
 /// The bits that let the group and all others read and write.
 const SHARED: u32 = 0o066;
@@ -27,12 +28,55 @@ fn written_value(entry: &Entry) -> Option<u32> {
     entry.written.last()?.parse().ok()
 }
 
+/// The mode that the agent has written, if the entry is one for a mode that locks others out.
+fn private_mode(entry: &Entry) -> Option<u32> {
+    written_value(entry).filter(|mode| entry.claim.aspect == Part::Mode && is_private(*mode))
+}
+
 /// The same for the undo of an entry, as far as the ledger tells.
 pub(crate) fn undo_opens(entry: &Entry, is_private: impl Fn() -> bool) -> bool {
+    // A created path has no old mode. Without its entry, it would be created again for all to read.
+    if entry.before.is_null() {
+        return private_mode(entry).is_some();
+    }
+
     let part = &entry.claim.aspect;
     let before = || entry.before::<Option<u32>>().ok().flatten();
     let values = part.is_attribute().then(|| written_value(entry).zip(before())).flatten();
     values.is_some_and(|(now, before)| opens(part, now, before, is_private))
+}
+
+/// Whether a finished undo has taken a private mode away. A rollback may lead to a deploy that has
+/// kept the mode without declaring it, and then only this entry knows it.
+pub(super) fn has_lost_private_mode(entry: &Entry) -> bool {
+    let has_gone = entry.before.is_null() || entry.fate == Fate::Done { changed: true };
+    has_gone && private_mode(entry).is_some()
+}
+
+/// The private mode that the running resource keeps for its file, although it declares none.
+pub(super) fn kept_mode(path: &Path, recorder: &Recorder) -> Option<u32> {
+    let entry = recorder.entry(&Claim::new(path.to_str()?, Part::Mode))?;
+    let mode = private_mode(&entry).filter(|_| entry.fate == Fate::Managed)?;
+    (entry.owner.resource == (recorder.owner)(&Part::Mode).resource).then_some(mode)
+}
+
+impl Entry {
+    /// Explains an owner or a mode that stays, because its undo would open the path.
+    pub fn why_rights_stay(&self) -> String {
+        let what = match written_value(self) {
+            Some(mode) if self.claim.aspect == Part::Mode && !is_private(mode) => {
+                format!("its mode stays {mode:04o}")
+            }
+            _ => "it stays private".to_owned(),
+        };
+        format!("{what}, because it has content from the site")
+    }
+}
+
+/// The files that the agent has created with a content. That stays for as long as the file does.
+pub(crate) fn filled_paths<'e>(entries: impl Iterator<Item = &'e Entry>) -> HashSet<&'e str> {
+    let filled = entries.filter(|it| it.is_open() && it.is_creation() && it.is_no_directory());
+    filled.map(|entry| entry.claim.object.as_str()).collect()
 }
 
 /// The paths that the agent has made or found private.

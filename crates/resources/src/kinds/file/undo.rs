@@ -270,6 +270,10 @@ impl Undo for Files {
         repository::is_in_the_way(job, new, has_failed).await
     }
 
+    fn outlasts_resource(&self, entry: &Entry) -> bool {
+        privacy::has_lost_private_mode(entry)
+    }
+
     fn may_restore(&self, id: &ResourceId, fields: &Fields, _: Passage) -> Option<UndoHarm> {
         ledger::may_restore_rules(&self.claims(id, fields))
     }
@@ -410,7 +414,13 @@ fn undo_content(path: &Path, job: &Job) -> io::Result<Effect> {
     let (content, mut effect) =
         rules::review(path, &present.unwrap_or_default(), content, verb, job);
     if !job.is_rollback() && is_older_release(path, &before, job) {
-        effect = effect.with_harm(Some(UndoHarm::RestoresRelease));
+        let detail = match &before {
+            Snapshot::Link { target, .. } => {
+                format!("it points to {} again", String::from_utf8_lossy(&target.0))
+            }
+            _ => "its old content".to_owned(),
+        };
+        effect = effect.with_harm(Some(UndoHarm::RestoresRelease)).with_details(vec![detail]);
     }
     match (&effect, &mut before) {
         (Effect::Withheld(_), _) => return Ok(effect),

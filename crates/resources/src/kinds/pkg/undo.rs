@@ -56,6 +56,11 @@ pub(crate) fn owners<'p>(paths: impl Iterator<Item = &'p str>) -> BTreeMap<Strin
     found.map(|(path, package)| (paths[merged(&path)].to_owned(), package)).collect_map()
 }
 
+/// Whether the package is an ssh server, or sudo.
+pub(crate) fn gives_a_way_in(name: &str) -> bool {
+    SSH_SERVERS.contains(&name) || SUDO.contains(&name)
+}
+
 pub(crate) fn object(name: &str) -> String {
     format!("the package {name}")
 }
@@ -130,6 +135,11 @@ impl Undo for Packages {
         }
         let manager = manager::of_host().ok()?;
         parts::one_way(manager, &goal_with_version(id, new)?, &*manager.look().ok()?)
+    }
+
+    fn returning(&self, entry: &Entry, _: ledger::Verb) -> Option<String> {
+        let what = if entry.before == true { "it is held again" } else { "it is no longer held" };
+        (entry.claim.aspect == Part::field("hold")).then(|| what.to_owned())
     }
 
     /// The version stays when its resource leaves.

@@ -160,7 +160,9 @@ impl Undo for Units {
             (false, true) if is_server(name.program()) => Some(UndoHarm::RestoresAccess),
             _ => None,
         };
-        Ok(job.run_with(&KIND, fields, verb).await?.with_harm(harm))
+        let disables = !is_state(entry) && is_on && !was_on;
+        let details = Vec::from_iter(disables.then(|| "it no longer starts at boot".to_owned()));
+        Ok(job.run_with(&KIND, fields, verb).await?.with_harm(harm).with_details(details))
     }
 }
 
