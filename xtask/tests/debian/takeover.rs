@@ -8,7 +8,15 @@ use super::support::Nodes;
 fn engine_takeover_reopens_nothing_unannounced() {
     let node = Nodes::server();
     // Each part has its own time limit.
-    for part in ["set_up", "adopt_and_tighten", "upgrade", "drop_access", "drop_the_rest"] {
+    for part in [
+        "set_up",
+        "adopt_and_tighten",
+        "upgrade",
+        "drop_access",
+        "drop_the_rest",
+        "drop_fields",
+        "drop_the_last_administrator",
+    ] {
         node.sh(&[include_str!("prelude.sh"), include_str!("takeover.sh"), part].concat());
     }
 }

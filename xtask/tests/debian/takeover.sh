@@ -3,10 +3,19 @@
 # what sshd, sudo, apt and the application do afterwards. The test calls one function at a time.
 hand=/etc/apt/sources.list.d/hand.list
 
+# A reload only sends sshd a signal, and sshd then closes its port for a moment. So a login counts
+# only if sshd has let the user in, or has denied that.
+try_login() {
+    login k "$1" >answer 2>&1
+    login_status=$?
+    [ $login_status != 255 ] || grep -q 'Permission denied' answer
+}
+
 # Prints all that works on the server.
 judge() {
     for user in root ann carl dora eve; do
-        if login k $user >/dev/null; then echo "$user logs in"; fi
+        soon try_login $user || echo "sshd does not answer $user"
+        if [ "$login_status" = 0 ]; then echo "$user logs in"; fi
         if [ $user != root ] && runuser -u $user -- sudo -n id >/dev/null; then echo "$user has sudo"; fi
     done
     if apt-get -qq update --error-on=any >/dev/null; then echo 'apt works'; fi
@@ -16,14 +25,15 @@ judge() {
 }
 
 # `step ANNOUNCED HAPPENED WORDS...` plans and runs `quorate deploy WORDS`. The first two are sorted
-# lists, with `;` after each item.
+# lists, with `;` after each item. The details in brackets are left out; the file `plan` has them.
 step() {
     announced=$1 happened=$2
     shift 2
     judge 2>/dev/null | sort >before
     quorate deploy "$@" --dry-run >log 2>&1
     not grep guess log
-    test "$(grep -E '^(stops|removes|restores) ' log | tr -s ' ' | sed 's/ on h1$//' | sort | tr '\n' ';')" = "$announced"
+    cp log plan
+    test "$(grep -E '^(stops|removes|restores) ' log | tr -s ' ' | sed 's/ on h1$//; s/ (.*//' | sort | tr '\n' ';')" = "$announced"
     code=$(sed -n 's/.*--confirm \([0-9a-f]*\).*/--confirm=\1/p' log)
     if [ -n "$announced" ]; then
         not quorate deploy "$@" </dev/null >log 2>&1
@@ -36,12 +46,15 @@ step() {
 
 # Each file in parts/ has one resource, and its name starts with the kind.
 declare_as() { echo "  - {$2}" >"parts/$1"; }
-deploy() {
+write_site() {
     printf 'language: 3\ngraph: g\ngone: remove\nconfirm: true\nresources:\n  noop: [{name: n}]\n' >site/site.yaml
     for kind in $(find parts -type f -printf '%f\n' | cut -d- -f1 | sort -u); do
         echo "  $kind:"
         cat parts/"$kind"-*
     done >>site/site.yaml
+}
+deploy() {
+    write_site
     step "$1" "$2" --again site/
 }
 drop() {
@@ -141,7 +154,11 @@ drop_access() {
     drop file-carl '' ''
     grep 'sudoers.d/carl.: a sudo rule stays.*state: absent' log
     drop file-eve 'restores an older sudo rule: file[/etc/sudoers.d/eve];' '+eve has sudo;'
+    grep -F 'eve ALL=(ALL) NOPASSWD: ALL` returns' plan
+    grep -F 'forget: ["file[/etc/sudoers.d/eve]"]' plan
+    not grep 'a sudo rule stays' plan
     drop setting-root 'restores an older ssh setting: setting[PermitRootLogin];' '+root logs in;'
+    grep -F 'PermitRootLogin no` goes' plan
 }
 
 drop_the_rest() {
@@ -153,4 +170,42 @@ drop_the_rest() {
     # The ledger still has what dora had before the deploy that has locked her account.
     quorate deploy rollback 1 --dry-run >log 2>&1
     grep '^restores .*user.dora' log
+}
+
+drop_fields() {
+    unit worker.service '[Service]' 'ExecStart=sleep infinity' '[Install]' 'WantedBy=multi-user.target'
+    declare_as svc-worker 'name: worker, state: running, startup: enabled'
+    declare_as pkg-tool 'name: tool, hold: true'
+    declare_as user-daemon 'name: daemon, groups: [users]'
+    deploy '' ''
+
+    rm parts/svc-worker
+    write_site
+    quorate plan site/ >log 2>&1
+    grep -F 'stops     svc[worker] (it no longer starts at boot)' log
+    grep -F 'forget: ["svc[worker]"]' log
+
+    declare_as svc-worker 'name: worker, state: running'
+    declare_as pkg-tool 'name: tool'
+    rm parts/user-daemon
+    original='restores the state from before quorate:'
+    deploy "$original pkg[tool];$original svc[worker];" ''
+
+    declare_as user-daemon 'name: daemon, groups: [users]'
+    deploy 'restores earlier access: user[daemon];' ''
+    grep -F 'it joins users again' plan
+}
+
+drop_the_last_administrator() {
+    rm /home/*/.ssh/authorized_keys
+    declare_as user-fay 'name: fay, shell: /bin/bash, groups: [adm, sudo, users]'
+    deploy '' ''
+    install -D -m 644 k.pub /home/fay/.ssh/authorized_keys
+    groups=$(id fay)
+
+    rm parts/user-fay
+    write_site
+    not quorate deploy --again --wait 2m site/ >log 2>&1
+    grep 'undos are held' log
+    test "$(id fay)" = "$groups"
 }
