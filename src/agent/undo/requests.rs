@@ -72,7 +72,10 @@ impl Preview {
         changed: &[&Vertex],
     ) -> Option<ResourceId> {
         let path = Path::new(&entries.first()?.claim.object);
-        for vertex in changed.iter().filter(|vertex| vertex.resource.adds_to() == Some(path)) {
+        for vertex in changed {
+            if vertex.resource.adds_to() != Some(path) {
+                continue;
+            }
             let graph = self.graph.clone();
             let managed = PathsInGraph::new(move || graph.managed_paths());
             let cx = self.around.dry_context(&self.graph, &vertex.id, managed);

@@ -56,8 +56,7 @@ impl DryRun {
         let plan = self.plan_undos(&graph, &source, &sha256, history);
         let mut entries = plan.revision.changed;
         entries.retain(Entry::is_waiting);
-        let vertices = graph.vertices.values().map(|vertex| &**vertex);
-        let changed = Vec::from_iter(vertices.filter(|vertex| self.has_other_fields(vertex)));
+        let changed = self.changed_in(&graph);
         let ledger = self.ledger.clone();
         let preview =
             Preview { entries, ledger, graph: graph.clone(), around: self.around.clone() };
@@ -113,6 +112,12 @@ impl DryRun {
         let history =
             self.history.after_rollback(earlier, rolled_back, &self.running, last.as_ref());
         Ok((directory, history))
+    }
+
+    /// The resources that are new, or have other fields.
+    fn changed_in<'g>(&self, graph: &'g Graph) -> Vec<&'g Vertex> {
+        let vertices = graph.vertices.values().map(|vertex| &**vertex);
+        vertices.filter(|vertex| self.has_other_fields(vertex)).collect()
     }
 
     /// The entries with these numbers, as the ledger has them now.
