@@ -143,7 +143,7 @@ impl OldEdits {
 }
 
 impl Step {
-    /// Whether a new edit writes again all that these entries undo, so that the file stays as it is.
+    /// Whether a new edit writes again all that these entries undo, so the file stays as it is.
     pub async fn is_redone_by(&self, entries: &[Entry], new: &dyn Resource, cx: &Context) -> bool {
         let mut all = Vec::new();
         for entry in entries.iter().filter(|entry| !entry.claim.aspect.is_frame()) {
