@@ -17,6 +17,7 @@ use quorate_resources::graph::{Graph, Vertex};
 use quorate_resources::ledger::{self, Deploy, Entry, Fate, Part, Passage, UndoForecast, UndoHarm};
 use quorate_resources::undo::History;
 
+const AS_BEFORE: &str = "its earlier password, shell or groups";
 const AS_DECLARED: &str = "as the earlier deploy declares it";
 
 /// The forecasts by the names of their resources.
@@ -195,7 +196,10 @@ impl DryRun {
             if let Some(what) =
                 undo.and_then(|it| it.change_of_staying_account(&new.id, &new.fields))
             {
-                all.of(new.id.to_string()).details.push(what);
+                let forecast = all.of(new.id.to_string());
+                // An undo brings back more than the declared groups, such as an old password.
+                let has_undo = !forecast.harms.is_empty();
+                forecast.details.push(if has_undo { AS_BEFORE.to_owned() } else { what });
             }
         }
     }
