@@ -107,12 +107,12 @@ impl TrackedService {
     }
 
     /// Takes over the failures that this host has had under the same lock. Nobody knows which
-    /// release the process is, so only a restart can show that it works.
+    /// release the process is, or how far a migration has got, so only another run can end them.
     pub(super) fn inherit_failures(&mut self, failures: Vec<FailedChange>) {
         let record = &mut self.record;
         failures.into_iter().for_each(|failure| add_failure(&mut record.failures, failure));
         if record.wanted_failure().is_some() {
-            record.owes_restart |= !self.service.is_command;
+            record.owes_restart = true;
             record.must_stay_healthy = true;
             record.passed = None;
         }
@@ -208,6 +208,16 @@ impl TrackedService {
         self.record.probation.as_mut()?.suspicion = suspicion;
         self.is_revised |= suspicion != before;
         effect
+    }
+
+    /// While another host has the lock instead of this one, a failing probe may be about that host.
+    pub(super) fn follow_other_holders(&mut self, host: HostView<'_>) {
+        let (Some(lock), Some(turn)) = (&self.service.lock, &mut self.record.turn) else { return };
+        let Some(peers) = LockPeers::of(lock, host) else { return };
+        if !turn.may_be_intact && !host.has_lock(lock) && peers.is_lock_taken() {
+            turn.may_be_intact = true;
+            self.is_revised = true;
+        }
     }
 
     /// The change has broken the host after all, as if its turn had failed.

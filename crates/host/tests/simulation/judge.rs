@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_base::ident::HostName;
-use quorate_exchange::locks::{Table, Wait};
+use quorate_exchange::locks::{Claim, Table, Wait};
 
 use super::balancer::Balancer;
 use super::faults::CLAIM_LEASE;
@@ -16,8 +16,8 @@ use super::{Cluster, Host};
 const NEWS_DELAY: u64 = CLAIM_LEASE + 3;
 /// How many seconds a probe needs to fail, and its agent to say so.
 const DETECTION_DELAY: u64 = 4;
-/// Enough seconds for the turns of all other hosts.
-const CURE_LIMIT: u64 = 100;
+/// How long a host may wait for its cure, not counting the turns of other hosts.
+const CURE_LIMIT: u64 = 60;
 
 /// What the judge must see.
 #[derive(Clone, Copy, Debug)]
@@ -61,14 +61,18 @@ pub(super) struct Judge {
     working: Durations,
     down: Durations,
     holding: Durations,
+    attended: Durations,
     uncured: Durations,
     in_circle: Durations,
     holding_and_waiting: Durations,
     failing: Durations,
+    failing_alone: Durations,
     /// The hosts that have got each bad version, with `true` for those that were healthy.
     reached: BTreeMap<Version, BTreeMap<HostName, bool>>,
     /// The versions that have failed after their turn, in the sight of their host's agent.
     seen_to_fail: BTreeSet<Version>,
+    /// Those that fail at present. While another host has the lock, that only delays them.
+    failing_now: BTreeSet<Version>,
     /// The hosts that have written each version, so that they may put it back at any time.
     written: BTreeSet<(HostName, Version)>,
     /// The hosts that have restarted `app` since they took its lock.
@@ -77,6 +81,8 @@ pub(super) struct Judge {
     suspects: BTreeSet<HostName>,
     /// Whether a member has failed late in that time.
     has_late_failure: bool,
+    /// Whether an operator has released a host, or restored the store, in that time.
+    is_overridden: bool,
     /// The versions with which each host has passed.
     passed: BTreeSet<(HostName, Version)>,
     pub(super) restarts: u64,
@@ -97,7 +103,16 @@ impl Judge {
     pub(super) fn forget_stops(&mut self) {
         self.reached.clear();
         self.seen_to_fail.clear();
+        self.failing_now.clear();
         self.failing = Durations::default();
+        self.failing_alone = Durations::default();
+        self.is_overridden = true;
+    }
+
+    /// The backup may say that a host is healthy, until its agent returns or its lease ends.
+    pub(super) fn note_restore(&mut self) {
+        self.forget_stops();
+        self.absent = Durations::default();
     }
 
     pub(super) fn observe(
@@ -111,6 +126,7 @@ impl Judge {
         } else {
             Table::default()
         };
+        self.failing_now.clear();
         for at in 0..hosts.len() {
             let Host { machine, agent } = &mut hosts[at];
             let name = &machine.name;
@@ -125,6 +141,7 @@ impl Judge {
                 self.holding.count(name, cluster.locks_of(name).contains("app"), cluster);
             }
             let is_active = agent.is_some() && machine.pause.is_none();
+            self.attended.count(name, is_active, cluster);
 
             if let Some(deploy) = agent.as_ref().and_then(|agent| agent.passed_deploy())
                 && deploy.release.without.as_ref() != Some(name)
@@ -136,7 +153,9 @@ impl Judge {
                     ));
                 }
                 self.passed.extend(deploy.release.files.values().map(|own| (name.clone(), *own)));
-                machine.is_new &= !machine.runs(&deploy.release, cluster);
+                if machine.is_new && machine.runs(&deploy.release, cluster) {
+                    machine.is_new = !cluster.has_passed(name);
+                }
                 machine.is_released &= !cluster.locks_of(name).is_empty()
                     || cluster.store.has_key_ending("/lock-pass");
             }
@@ -150,7 +169,11 @@ impl Judge {
                 && !cluster.is_database_down
                 && app.is_some_and(|app| app.database != cluster.database)
                 && agent.as_ref().is_some_and(|agent| !agent.is_blocked());
-            if self.uncured.count(name, is_curable, cluster) > CURE_LIMIT {
+            let runs_turn = |(holder, claim): (&HostName, &Claim)| {
+                holder != name && !claim.running().is_empty() && cluster.claims.contains_key(holder)
+            };
+            let is_queued = is_curable && table.held.iter().any(runs_turn);
+            if !is_queued && self.uncured.count(name, is_curable, cluster) > CURE_LIMIT {
                 let text = format!("{name} gets no restart for its new database");
                 return Err(format!("{text}: {}", waits(hosts)));
             }
@@ -166,6 +189,10 @@ impl Judge {
             let is_failing =
                 is_active && !is_in_turn && !machine.is_new && late.is_some_and(was_healthy);
             if self.failing.count(name, is_failing, cluster) > NEWS_DELAY {
+                self.failing_now.extend(late);
+            }
+            let is_alone = is_failing && cluster.table().held.keys().all(|holder| holder == name);
+            if self.failing_alone.count(name, is_alone, cluster) > NEWS_DELAY {
                 self.seen_to_fail.extend(late);
             }
 
@@ -188,6 +215,7 @@ impl Judge {
         if cluster.shape.is_clustered && hosts.iter().all(is_settled) {
             self.suspects.clear();
             self.has_late_failure = false;
+            self.is_overridden = false;
         }
 
         // A stop ends when no host wants its change any more.
@@ -202,6 +230,7 @@ impl Judge {
         };
         self.reached.retain(|version, _| is_wanted(version));
         self.seen_to_fail.retain(is_wanted);
+        self.failing_now.retain(is_wanted);
         Ok(())
     }
 
@@ -222,7 +251,10 @@ impl Judge {
             || cluster.shape.is_clustered
             || others().any(|other| self.absent.of(&other.name) <= NEWS_DELAY);
         // The agent has had the time to see that its service works.
-        let is_healthy = self.working.of(name) > 3 && machine.works("app", cluster);
+        let is_seen_to_work =
+            |own: &Machine| self.working.of(&own.name) > 3 && own.works("app", cluster);
+        let is_healthy = is_seen_to_work(machine)
+            && (!cluster.shape.is_clustered || others().all(is_seen_to_work));
 
         let violation = match deed {
             Deed::Unlists if is_healthy && !has_cover => "unlists the last backend",
@@ -245,7 +277,7 @@ impl Judge {
                     && all.iter().any(|host| self.absent.of(&host.machine.name) == 0);
                 let is_unclear = version.quality == Quality::Late
                     && !is_any_healthy
-                    && self.suspects.contains(name);
+                    && (!is_healthy || self.suspects.contains(name));
                 return self.review_bad_write(name, version, is_healthy, is_unclear);
             }
             Deed::Migrates if !has_lock("migrate") => "migrates outside its turn",
@@ -267,9 +299,10 @@ impl Judge {
                     // A probe of the whole cluster cannot tell which of the changed members has
                     // failed late, so each of them gets its fix. No probe notices that at once.
                     let is_hidden = |other: &Machine| {
-                        (is_suspect && self.has_late_failure)
-                            || (other.has_failed_late(cluster)
-                                && self.is_recent_failure(&other.name, name))
+                        (self.has_late_failure || other.has_failed_late(cluster))
+                            && (is_suspect
+                                || self.is_overridden
+                                || self.is_unseen_failure(&other.name, name))
                     };
                     let is_down =
                         |other: &&Machine| !other.works("app", cluster) && !other.is_released;
@@ -289,6 +322,10 @@ impl Judge {
             {
                 "publishes the port of a release that it has not started"
             }
+            Deed::Publishes { .. } => {
+                self.absent.count(name, false, cluster);
+                return Ok(());
+            }
             Deed::ReleasesLock if self.restarted.remove(name) => {
                 let is_back = cluster.shape.is_clustered || cluster.exports.contains_key(name);
                 let has_failed = agent.as_ref().is_none_or(|agent| !agent.is_confirmed());
@@ -302,9 +339,10 @@ impl Judge {
         Err(format!("{name} {violation}"))
     }
 
-    /// Whether a member was still working just before `observer` took its lock.
-    fn is_recent_failure(&self, member: &HostName, observer: &HostName) -> bool {
-        self.down.of(member) <= self.holding.of(observer) + DETECTION_DELAY
+    /// Whether a member's agent could not report its failure before `observer` took its lock.
+    fn is_unseen_failure(&self, member: &HostName, observer: &HostName) -> bool {
+        let seconds = self.down.of(member).min(self.attended.of(member));
+        seconds <= self.holding.of(observer) + DETECTION_DELAY
     }
 
     fn review_bad_write(
@@ -319,7 +357,10 @@ impl Judge {
         let has_broken_one = hosts.values().any(|was_healthy| *was_healthy);
         hosts.insert(name.clone(), is_healthy);
         let is_stopped = match version.quality {
-            Quality::Late => self.seen_to_fail.contains(&version) && !is_unclear,
+            Quality::Late if is_unclear => false,
+            Quality::Late => {
+                self.seen_to_fail.contains(&version) || self.failing_now.contains(&version)
+            }
             _ => has_broken_one || hosts.len() > 2,
         };
         if is_stopped {
