@@ -378,7 +378,8 @@ fn simulate(seed: u64, counts: &Counts) {
                 host.history.rolled_back.extend(active.pop().and_then(|(id, _)| deploy(id)));
             }
             7 => {
-                if host.me.labels.remove("tier").is_none() {
+                let had_label = host.me.labels.remove("tier").is_some();
+                if !had_label {
                     host.me.labels.insert("tier".to_owned(), "web".to_owned());
                 }
             }
