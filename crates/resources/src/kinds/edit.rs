@@ -298,8 +298,8 @@ fn change(
     ))
 }
 
-/// An open file and its content. Two snapshots differ if the file was replaced or rewritten between
-/// them.
+/// An open file and its content. Two snapshots differ if the file was replaced, rewritten or given
+/// other rights between them.
 struct Snapshot {
     file: File,
     found: Metadata,
@@ -308,7 +308,10 @@ struct Snapshot {
 
 impl PartialEq for Snapshot {
     fn eq(&self, other: &Self) -> bool {
-        stamp(&self.found) == stamp(&other.found) && self.bytes == other.bytes
+        let rights = |found: &Metadata| (found.mode(), found.uid(), found.gid());
+        stamp(&self.found) == stamp(&other.found)
+            && rights(&self.found) == rights(&other.found)
+            && self.bytes == other.bytes
     }
 }
 
@@ -350,6 +353,7 @@ fn lock_of(path: &Path) -> Arc<Mutex<()>> {
 mod tests {
     use std::cell::Cell;
     use std::fs;
+    use std::os::unix::fs::PermissionsExt;
 
     use super::*;
 
@@ -372,6 +376,15 @@ mod tests {
         assert!(read(&at).unwrap() != before);
         time(&other, 1);
         fs::rename(&other, &path).unwrap();
+        assert!(read(&at).unwrap() != before);
+    }
+
+    #[test]
+    fn file_with_another_mode_counts_as_another() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let at = ConfinedPath::from(file.path());
+        let before = read(&at).unwrap();
+        fs::set_permissions(&file, PermissionsExt::from_mode(0o640)).unwrap();
         assert!(read(&at).unwrap() != before);
     }
 

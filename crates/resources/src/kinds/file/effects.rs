@@ -26,6 +26,7 @@ use super::undo::{Intent, record_parents};
 use crate::kind::refreshes::await_records;
 use crate::kind::replaced::OldFile;
 use crate::kind::{Context, OpenDirectories, Outcome, Preview};
+use crate::kinds::edit;
 use crate::machine::atomic_write::unlinked;
 use crate::machine::confine::ConfinedPath;
 use crate::machine::directory::{OpenDirectory, missing};
@@ -67,6 +68,10 @@ pub(super) fn run(path: &Path, wanted: &Wanted, cx: &Context) -> Result<Outcome,
         recorder: cx.recorder.as_deref(),
         validation: cx.validation.as_deref(),
     };
+    // A `line` or a `setting` replaces its file with a copy, which would still have the old rights.
+    if cx.apply && !wanted.has_content() && !wanted.directory {
+        return edit::alone(path, || converge(path, wanted, &job));
+    }
     converge(path, wanted, &job)
 }
 
