@@ -239,7 +239,10 @@ async fn revocation_list_outlives_no_restart_or_rejoin() {
 
     let one = started(first.config(&[])).await;
     until_true("the list is new", || earlier.metadata().unwrap().nlink() == 1).await;
+    // A cancelled task may hold the lock of the directory for a moment after the stop.
+    let locked = std::sync::Arc::downgrade(&one.state);
     stop_all([one]).await;
+    until_true("the state directory is free", || locked.strong_count() == 0).await;
 
     let state = first.path("state");
     reset::run(&state, &reset::owner(&state).unwrap(), "rejoin", false).unwrap();
