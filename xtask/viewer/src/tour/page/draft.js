@@ -30,6 +30,7 @@ const createDraft = (part, index, { path, canEdit, openFile, currentNodes }, { i
   let draft = canEdit ? recall(key) : null;
   /** @type {ReturnType<typeof createEditor> | undefined} */
   let editor;
+  let refreshCount = 0;
 
   const draw = () => {
     if (!draft) {
@@ -76,8 +77,11 @@ const createDraft = (part, index, { path, canEdit, openFile, currentNodes }, { i
     }
     if (!draft || hasChanges()) return;
     const before = draft;
+    refreshCount += 1;
+    const number = refreshCount;
     const loaded = await load().catch(() => null);
-    if (loaded && loaded.base && draft === before) amend(loaded);
+    // An overtaken answer would change the draft, and the newer one would then be dropped.
+    if (loaded && loaded.base && draft === before && number === refreshCount) amend(loaded);
   };
 
   /** The fields for a request to run the block. */
