@@ -57,6 +57,8 @@ impl ServiceChange {
             self.deploys.remove(&second);
         }
         self.deploys.insert(id);
+        // Every host reads the change of each turn, and only a rollback needs this number.
+        self.follows_deploy.take_if(|earlier| *earlier <= id);
     }
 }
 
