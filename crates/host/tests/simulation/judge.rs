@@ -375,8 +375,17 @@ impl Judge {
         let waits = waits(hosts);
         // A restore can bring back the lock of a removed host.
         let has_ghost = cluster.removed.iter().any(|name| !cluster.locks_of(name).is_empty());
-        let is_foreseen =
-            cluster.shape.is_clustered || has_ghost || waits.contains("`quorate retry`");
+        // A release that was replaced in the middle of a turn is stopped. If another host is broken
+        // meanwhile, that one may not take it, and the first may not restart to prove it.
+        let table = cluster.table();
+        let services = || table.standings.values().flat_map(|own| &own.services);
+        let is_stopped_beside_a_broken_host = services()
+            .any(|own| own.keeps_lock && own.is_blocked)
+            && services().any(|own| own.is_healthy && own.stops().next().is_some());
+        let is_foreseen = cluster.shape.is_clustered
+            || has_ghost
+            || is_stopped_beside_a_broken_host
+            || waits.contains("`quorate retry`");
         if is_foreseen { Ok(()) } else { Err(format!("a good release needs an operator: {waits}")) }
     }
 }
