@@ -157,7 +157,8 @@ impl<'a> Reader<'a> {
     ) -> Reading {
         let Reader { host_terms, needs_defaults, needs, export_mistakes, .. } = self;
         let Reader { dialect, sources, mut sink, groups, undo, puppet, roles, paths, .. } = self;
-        let (sources, roles) = (Arc::new(sources), Arc::<[Arc<Role>]>::from(roles));
+        let sources = Arc::new(sources);
+        let roles = Arc::<[Arc<Role>]>::from(roles);
         let mut source = site.filter(|_| sink.errors == 0).map(|(name, variables, overrides)| {
             let (sources, indexed) = (sources.clone(), roles.clone());
             let ends = LazyLock::new(Box::new(move || Index::of(&indexed)) as Box<_>);
