@@ -312,6 +312,32 @@ fn file_that_has_stayed_private_is_repaired_as_such() {
 }
 
 #[test]
+fn path_that_has_stayed_private_is_created_again_as_such() {
+    let key = "file: [{name: DIR/o/d/key, content: password, parents: true}";
+    let line = "line: [{name: l, file: DIR/o/d, content: password}]";
+    for (private, later) in [
+        (
+            format!("{key}, {{name: DIR/o/d/, state: exists, mode: '0700'}}]"),
+            format!("{key}, {{name: DIR/o/d/, state: exists}}]"),
+        ),
+        (format!("{key}, {{name: DIR/o/d/, state: exists, mode: '0700'}}]"), format!("{key}]")),
+        (
+            format!("file: [{{name: DIR/o/d, state: exists, mode: '0700'}}], {line}"),
+            format!("file: [{{name: DIR/o/d, state: exists}}], {line}"),
+        ),
+        (format!("file: [{{name: DIR/o/d, state: exists, mode: '0700'}}], {line}"), line.into()),
+    ] {
+        let site = with(&[]);
+        apply(&site, &private);
+        apply(&site, &later);
+        fs::rename(site.path("o/d"), site.path("moved")).unwrap();
+        apply(&site, &later);
+        let mode = fs::metadata(site.path("o/d")).unwrap().permissions().mode();
+        assert_eq!(mode & 0o777, 0o700, "{later}");
+    }
+}
+
+#[test]
 fn old_list_of_keys_returns_without_the_revoked_ones() {
     let site = with(&[("authorized_keys", "ssh-rsa AAAA1 ann\nssh-rsa AAAA2 bob\n")]);
     let keys = r#""ssh-rsa AAAA1 ann\nssh-rsa AAAA3 new\n""#;

@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use super::account::rules;
+use super::file::privacy;
 use super::lines;
 use crate::kind::{COPY_BYTES_MAX, Context, Outcome, Preview, Replaced, Validation, Watch};
 use crate::ledger::{Effect, Job, Notes, Part, Reverted, Swapped, digest};
@@ -160,9 +161,12 @@ pub(super) fn part(
         let staged = cx.validation.as_ref().zip(new).filter(|_| cx.apply);
         staged.map_or(Ok(()), |(validation, new)| validation.stage(at, Some(&digest(new))))
     };
-    let private =
-        cx.in_graph.notes.is_private_file(path).then_some(NewFile { mode: 0o600, owner: None });
-    let new_file = private.unwrap_or(at.new_file());
+    let mut new_file = at.new_file();
+    if cx.in_graph.notes.is_private_file(path) {
+        new_file.mode = 0o600;
+    } else if let Some(mode) = privacy::kept_mode(path, cx.recorder.as_deref()) {
+        new_file.mode = mode;
+    }
     let outcome = change(&at, new_file, cx.apply, &plan, &save, cx.validation.as_deref())?;
     if let Some(content) = overwritten.into_inner() {
         cx.outbox.replaced(Replaced::new(path.to_owned(), content));

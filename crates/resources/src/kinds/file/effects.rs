@@ -216,16 +216,14 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcome
     })
 }
 
-/// The mode for new content in a file that has stayed private after the site has dropped `mode`.
+/// The mode for a new path, or for new content, where the site has dropped a private `mode`.
 fn kept_mode(path: &Path, wanted: &Wanted, observed: &Observed, job: &Job<'_>) -> Option<u32> {
-    let differs = matches!(
-        observed,
-        Observed::Missing | Observed::Orphan | Observed::File { same: false, .. }
-    );
-    if !differs || !wanted.has_content() || wanted.directory {
-        return None;
-    }
-    privacy::kept_mode(path, job.recorder?)
+    let is_written = match observed {
+        Observed::Missing | Observed::Orphan => true,
+        Observed::File { same: false, .. } => wanted.has_content() && !wanted.directory,
+        _ => false,
+    };
+    if is_written { privacy::kept_mode(path, job.recorder) } else { None }
 }
 
 /// Writes the temporary file, which the agent then syncs and renames together with others. Returns
@@ -424,7 +422,7 @@ fn perform<'a>(
     job: &Job<'a>,
 ) -> io::Result<()> {
     if *action == Action::MakeParents {
-        *way = Some(OpenDirectory::within(make_parents(job.at(path))?, path));
+        *way = Some(OpenDirectory::within(make_parents(path, job)?, path));
         return Ok(());
     }
     let way = way.as_ref().ok_or_else(|| io::Error::from(ErrorKind::NotFound))?;
@@ -482,22 +480,23 @@ fn remove(way: &OpenDirectory<'_>, path: &Path, action: &Action, job: &Job<'_>) 
 }
 
 /// Creates the missing parent directories, and opens the directory that contains the path.
-fn make_parents(at: ConfinedPath<'_>) -> io::Result<OwnedFd> {
+fn make_parents(path: &Path, job: &Job<'_>) -> io::Result<OwnedFd> {
+    let at = job.at(path);
     let mut absent = Vec::new();
     let mut found = Err(ErrorKind::NotFound.into());
     for ancestor in at.path.ancestors().skip(1) {
         found = at.directory(ancestor);
         match &found {
             Err(error) if error.kind() == ErrorKind::NotFound => {
-                absent.extend(ancestor.file_name())
+                absent.extend(ancestor.file_name().map(|name| (ancestor, name)))
             }
             _ => break,
         }
     }
     let mut here = found?;
-    for name in absent.iter().rev() {
+    for (ancestor, name) in absent.into_iter().rev() {
         let place = DirEntry::within(here.as_fd(), Path::new(name));
-        match place.make_directory(Ids::default(), None) {
+        match place.make_directory(Ids::default(), privacy::kept_mode(ancestor, job.recorder)) {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
             result => result?,
         }

@@ -53,11 +53,11 @@ pub(super) fn has_lost_private_mode(entry: &Entry) -> bool {
     has_gone && private_mode(entry).is_some()
 }
 
-/// The private mode that the running resource keeps for its file, although it declares none.
-pub(super) fn kept_mode(path: &Path, recorder: &Recorder) -> Option<u32> {
-    let entry = recorder.entry(&Claim::new(path.to_str()?, Part::Mode))?;
-    let mode = private_mode(&entry).filter(|_| entry.fate == Fate::Managed)?;
-    (entry.owner.resource == (recorder.owner)(&Part::Mode).resource).then_some(mode)
+/// The private mode that the agent keeps for a path, even if no resource declares it any more.
+/// Whichever resource creates the path again must use it.
+pub(crate) fn kept_mode(path: &Path, recorder: Option<&Recorder>) -> Option<u32> {
+    let entry = recorder?.entry(&Claim::new(path.to_str()?, Part::Mode))?;
+    private_mode(&entry).filter(|_| entry.fate == Fate::Managed)
 }
 
 impl Entry {
