@@ -201,7 +201,7 @@ impl Graph {
     /// The paths that the resources manage.
     pub fn managed_paths(&self) -> BTreeSet<PathBuf> {
         let resources = self.vertices.values().map(|vertex| &vertex.resource);
-        resources.flat_map(|it| [it.hints().path, it.second_path()]).flatten().collect()
+        resources.flat_map(|it| it.further_paths().into_iter().chain(it.hints().path)).collect()
     }
 
     /// The directories whose content is copied from a source.

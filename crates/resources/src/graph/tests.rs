@@ -349,3 +349,29 @@ mod timing {
         harness::assert_within(30, "the graph", started.elapsed());
     }
 }
+
+#[test]
+fn units_of_jobs_and_files_of_keys_are_managed_paths() {
+    let key = "AAAAC3NzaC1lZDI1NTE5AAAAIAEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEB";
+    let mut graph = Graph::default();
+    for (kind, name, fields) in [
+        ("cron", "own", &[("time", "daily"), ("cmd", "true")][..]),
+        ("cron", "gone", &[("state", "absent")]),
+        ("ssh:authorized_key", "given", &[("user", "no-such-ann"), ("key", key)]),
+        (
+            "ssh:authorized_key",
+            "revoked",
+            &[("user", "no-such-bob"), ("key", key), ("state", "absent")],
+        ),
+    ] {
+        let resource = crate::kind::test_run::build(kind, name, fields).unwrap();
+        graph.add(ResourceId::new(kind, name), Fields::new(), resource);
+    }
+    let expected = [
+        "/etc/systemd/system/own.service",
+        "/etc/systemd/system/own.timer",
+        "/etc/systemd/system/timers.target.wants/own.timer",
+        "/home/no-such-ann/.ssh/authorized_keys",
+    ];
+    assert_eq!(graph.managed_paths(), expected.map(PathBuf::from).into());
+}

@@ -690,6 +690,10 @@ pub trait Resource: Send + Sync + Debug {
     fn second_path(&self) -> Option<PathBuf> {
         None
     }
+    /// All files besides that of [`Resource::hints`] that `purge` must spare.
+    fn further_paths(&self) -> Vec<PathBuf> {
+        Vec::from_iter(self.second_path())
+    }
     /// Hides the secrets that the resource has left on the host. Another resource may print them
     /// before this one has run.
     fn recall_secrets(&self, _id: &ResourceId, _state_dir: &Path) {}

@@ -4,6 +4,7 @@
 //! Without this substitute, the resource would run with incomplete settings. For instance, a `kv`
 //! resource with no value would delete its key from the store.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -61,6 +62,10 @@ impl Resource for Unfilled {
 
     fn hints(&self) -> Hints {
         self.like.as_ref().map(|like| like.hints()).unwrap_or_default()
+    }
+
+    fn further_paths(&self) -> Vec<PathBuf> {
+        self.like.as_ref().map(|like| like.further_paths()).unwrap_or_default()
     }
 
     fn relations(&self) -> Option<Relations> {

@@ -5,7 +5,7 @@
 //! judges only the final content, and a rejection leaves the file and the ledger as they were.
 
 use std::cmp::Reverse;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use async_trait::async_trait;
@@ -221,6 +221,10 @@ impl Resource for Swap {
 
     fn hints(&self) -> Hints {
         self.resource.hints()
+    }
+
+    fn further_paths(&self) -> Vec<PathBuf> {
+        self.resource.further_paths()
     }
 
     fn adds_to(&self) -> Option<&Path> {

@@ -268,6 +268,10 @@ impl Resource for AuthorizedKey {
         Hints { path: self.wanted.entry.file.clone(), directory: false }
     }
 
+    fn further_paths(&self) -> Vec<PathBuf> {
+        Vec::from_iter(self.writes_at())
+    }
+
     fn relations(&self) -> Option<Relations> {
         let Wanted { entry, line, .. } = &self.wanted;
         let needs = vec![Name::User(entry.user.clone())];

@@ -191,6 +191,12 @@ impl Cron {
         [self.tracker.name.service().file(), self.tracker.name.file()]
     }
 
+    /// The link that starts the timer at boot.
+    fn link(&self) -> PathBuf {
+        let name = &self.tracker.name;
+        name.scope().directory().join(format!("timers.target.wants/{name}"))
+    }
+
     /// Lets systemd's own parser check the times. systemd would ignore a wrong line in the file.
     async fn check_times(&self, cx: &Context) -> Result<(), String> {
         let timer = &self.timer;
@@ -258,11 +264,18 @@ impl Cron {
 #[async_trait]
 impl Resource for Cron {
     fn watches(&self) -> Vec<Watch> {
-        let name = &self.tracker.name;
-        let link = name.scope().directory().join(format!("timers.target.wants/{name}"));
-        let paths = self.paths().into_iter().chain([link]);
+        let paths = self.paths().into_iter().chain([self.link()]);
         let paths = paths.map(|path| Watch::Path { path: path.into(), children: false });
         paths.chain([Watch::Source(self.tracker.clone())]).collect()
+    }
+
+    fn further_paths(&self) -> Vec<PathBuf> {
+        let written = self.files().into_iter().filter(|file| file.text.is_some());
+        let mut paths = Vec::from_iter(written.map(|file| file.name.file()));
+        if self.exists {
+            paths.push(self.link());
+        }
+        paths
     }
 
     fn relations(&self) -> Option<Relations> {

@@ -279,6 +279,10 @@ impl Resource for Validated {
         self.resource.hints()
     }
 
+    fn further_paths(&self) -> Vec<PathBuf> {
+        self.resource.further_paths()
+    }
+
     fn adds_to(&self) -> Option<&Path> {
         self.resource.adds_to()
     }

@@ -85,7 +85,7 @@ async fn missing_source_is_reported_and_the_copy_is_kept() {
 }
 
 #[tokio::test]
-async fn purge_keeps_managed_paths_and_targets_of_links() {
+async fn purge_keeps_managed_paths_and_follows_no_link() {
     let mut scene = Scene::new();
     scene.source();
     scene.write("out/precious", "untouched");
