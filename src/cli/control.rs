@@ -36,7 +36,7 @@ Examples:
 A paused agent still checks its resources and reports what differs from the site, but changes \
 nothing. New deploys also wait until the pause ends. The pause continues even if the agent \
 restarts. When the pause ends, the agent repairs the host, and saves a copy of each file that you \
-have edited.";
+have edited, unless it holds a secret or is larger than 1 MiB.";
 
 /// The flags that the three commands share.
 #[derive(clap::Args)]

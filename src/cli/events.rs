@@ -31,8 +31,8 @@ Examples:
   quorate events --drift --since 1h --on role=web
                                     list changes made outside quorate
 
-Times are in UTC. Each host keeps the last 1,000 events in each of four groups: failures, drift, \
-other changes, and everything else. The events survive a restart of the agent.
+Times are in UTC. Each host keeps the last 1,000 events in each of five groups: failures, drift, \
+other changes, jobs, and everything else. The events survive a restart of the agent.
 
 With --json, each line is one event with these keys:
   n, at_ms: its number on that host, and its time in Unix milliseconds

@@ -18,7 +18,8 @@ Examples:
 If a `svc` or `exec` resource has the same value in its key `lock` on several hosts, these hosts \
 restart the service one at a time. Each host releases the lock when its service is healthy again. \
 If the service stays broken or the host dies, the healthy hosts keep waiting. A change that has \
-failed stays stopped for all other hosts, even if you remove or repair the failed host.";
+failed stays stopped for all other hosts, even if you remove the failed host, until that host is \
+healthy with the change.";
 
 const LIST_HELP: &str = "\
 Examples:
@@ -40,7 +41,8 @@ If HOST holds a lock, this command passes the lock to the next host, even if the
 is still down. If a deploy has broken that service, run `quorate deploy rollback` instead. \
 For a host in maintenance, the release lasts until that maintenance ends.
 
-If a change has failed on HOST, the command lets all other hosts try it. HOST may have been removed.
+If a change has failed on HOST, the command lets the other hosts try it, except for the last \
+healthy backend. HOST may have been removed.
 
 A host may also be waiting because no other host currently provides the service, or because the \
 same change has failed on another host. This command then lets the waiting host restart once \

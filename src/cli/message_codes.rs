@@ -23,8 +23,9 @@ pub(super) const COLLECTING: &[MessageCode] = &[
     },
     MessageCode {
         code: "XC03",
-        meaning: "Two resources would manage the same path. Only `line` resources can share a \
-                  file, and no two of them may manage the same line.",
+        meaning: "Two resources would manage the same path. Only resources that manage a part \
+                  of a file, such as `line` and `setting`, can share it, and no two of them may \
+                  manage the same part.",
         remedy: "Give the collected resource another path with `set:`, or remove one of the two.",
     },
     MessageCode {

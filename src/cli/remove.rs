@@ -21,10 +21,10 @@ Examples:
   quorate host remove h3 --uninstall  also uninstall quorate from the server
   quorate host remove ssh://admin@h3  use ssh, if the agent accepts no commands
 
-The host loses its vote, its certificates and its exports, and its quorate service is stopped and \
-disabled. The files that quorate has managed there stay in place. The state directory also stays, \
-but the private keys of the host and of the cluster's certificate authority (CA) are deleted. It \
-is safe to repeat the command. To bring the host back later, run `quorate host add`.
+The host loses its vote, its certificates and its exports. If it can be reached, its quorate \
+service is stopped and disabled, and the private keys of the host and of the cluster's certificate \
+authority (CA) are deleted. The managed files and the rest of the state directory stay in place. \
+It is safe to repeat the command. To bring the host back later, run `quorate host add`.
 
 Exit codes:
   0    the host is removed

@@ -88,11 +88,11 @@ Some keys of the JSON output:
 
 const EXIT_CODES: &str = "\
 Exit codes:
-  0    all online hosts have converged
+  0    the selected online hosts have converged, or --wait is 0
   1    nothing was deployed
   2    invalid command line
   6    the deploy was stored, but a host had a problem: it failed, rejected the
-       deploy, went offline, or was not ready in time
+       deploy, went offline, is paused, holds an undo, or was not ready in time
   130  interrupted";
 
 /// The exit codes of the subcommands that only read from the store.

@@ -34,7 +34,8 @@ const FIELDS: &[FieldDef] = &[
     FieldDef::flag("mapped", "store a separate value for each host"),
     FieldDef::flag(
         "skiplessthan",
-        "do not overwrite the stored value if it is greater than or equal to `value`",
+        "do not overwrite the stored value if it is greater than or equal to `value`, unless the \
+         resource is notified",
     ),
     FieldDef::int(
         "skipcmpstyle",

@@ -28,8 +28,8 @@ pub(super) const FIELDS: &[FieldDef] = &[
     .also_called("command job run exec"),
     FieldDef::text(
         "script",
-        "a file of the site to run instead of `cmd`, and again whenever it changes; it must be \
-         executable unless you set `shell`, and cannot use the files next to it",
+        "a file of the site to run instead of `cmd`, and again when a deploy changes it; it must \
+         be executable unless you set `shell`, and cannot use the files next to it",
     ),
     FieldDef::list("args", "arguments, passed unchanged; `cmd` is then only the program"),
     FieldDef::text(

@@ -97,9 +97,9 @@ const FIELDS: &[FieldDef] = &[
     FieldDef::flag(
         "recurse",
         "also manage everything inside the directory; without `source` or `purge`, this works \
-         like `chown -R` and `chmod -R`, but skips links, mount points and files that another \
-         resource manages; each change causes a full scan, so set `meta.poll` for a busy \
-         directory",
+         like `chown -R` and `chmod -R`, but follows no link, and skips mount points and files \
+         that another resource manages; each change causes a full scan, so set `meta.poll` \
+         for a busy directory",
     )
     .also_called("recursive"),
     FieldDef::flag(
@@ -130,8 +130,8 @@ const FIELDS: &[FieldDef] = &[
     FieldDef::text("group", "the group of the file (name or ID)"),
     FieldDef::text(
         "mode",
-        "permissions such as `0644`, `4755` or `u=rwX,go-w`; default for a new file: 0644, \
-              for a new directory: 0755",
+        "permissions such as `0644`, `4755` or `u=rwX,go-w`; default: the mode of `source`, or \
+         else 0644 for a new file and 0755 for a new directory",
     )
     .also_called("permissions permission perms chmod"),
     FieldDef::text(

@@ -42,7 +42,10 @@ const FIELDS: &[FieldDef] = &[
     FieldDef::map("options", "the mount options; write a flag as `nodev: true`")
         .written_as(Notation::Options)
         .also_called("opts"),
-    FieldDef::state("`exists` (the default) or `absent`, which unmounts"),
+    FieldDef::state(
+        "`exists` (the default) or `absent`, which unmounts and removes the entry from \
+         `/etc/fstab`",
+    ),
     FieldDef::int("passno", "the `fsck` order at boot; default: 0, for no check"),
     FieldDef::int("freq", "the fifth field in `/etc/fstab`, for `dump`; default: 0"),
 ];

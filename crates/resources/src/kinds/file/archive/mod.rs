@@ -87,7 +87,8 @@ const FIELDS: &[FieldDef] = &[
     ),
     FieldDef::list(
         "exclude",
-        "like `include`, but these paths are skipped, and deleted if they were unpacked earlier",
+        "like `include`, but these paths are skipped, and deleted if they were unpacked earlier \
+         and are unchanged",
     ),
     FieldDef::list(
         "once",
@@ -104,8 +105,8 @@ const FIELDS: &[FieldDef] = &[
     FieldDef::text("group", "like `owner`, for the group"),
     FieldDef::text(
         "mode",
-        "the mode of the files; by default, they keep their modes and times from the archive, \
-         without setuid and setgid bits",
+        "the mode of the files and, with `x` added, of new directories; by default, they keep \
+         their modes and times from the archive, without setuid and setgid bits",
     )
     .also_called("permissions permission perms chmod"),
     FieldDef::int("max_mb", "the limit for the unpacked size, in MiB; default: 4096"),
