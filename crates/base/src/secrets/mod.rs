@@ -125,8 +125,15 @@ fn forms(value: &str) -> BTreeSet<String> {
     spellings.chain(bytes.map(|it| STANDARD_NO_PAD.encode(it))).collect()
 }
 
-/// A text with the escapes of JSON, URLs and the usual files of settings.
-fn spellings(text: &str) -> [String; 7] {
+/// A text with the escapes of JSON, URLs, the usual files of settings, and the filters `escape`
+/// and `quote`.
+fn spellings(text: &str) -> [String; 9] {
+    let entities = [('&', "&amp;"), ('<', "&lt;"), ('>', "&gt;"), ('"', "&#34;"), ('\'', "&#39;")];
+    let mut html = text.to_owned();
+    for (sign, entity) in entities {
+        html = html.replace(sign, entity);
+    }
+
     let json = serde_json::Value::from(text).to_string();
     let escaped =
         |signs: &str| signs.chars().fold(text.to_owned(), |it, c| it.replace(c, &format!("\\{c}")));
@@ -134,7 +141,9 @@ fn spellings(text: &str) -> [String; 7] {
         text.to_owned(),
         json[1..json.len() - 1].to_owned(),
         utf8_percent_encode(text, RESERVED).to_string(),
+        html,
         text.replace('\'', r"'\''"),
+        text.replace('\'', r#"'"'"'"#),
         escaped("\\").replace('\'', "''"),
         escaped("\\\"`"),
         escaped("\\\"`$"),
@@ -235,6 +244,7 @@ mod tests {
             ("db://u:Zebra7Lantern@h", "near Zebra7Lant...", "near ***..."),
             ("open sesame", "…n sesame: bad", "…***: bad"),
             ("it's `x`", r"'it''s `x`' it's \`x\`", "'***' ***"),
+            ("a&b'c", r#"<p>a&amp;b&#39;c</p> 'a&b'"'"'c'"#, "<p>***</p> '***'"),
             ("db://app:horses@h/x", "bad horses", "bad ***"),
             ("open sesame", "YXBwOm9wZW4gc2VzYW1l", "YXBwOm9w***"),
             ("abab", "xababab", "x***"),
