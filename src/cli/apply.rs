@@ -72,8 +72,8 @@ pub(super) struct Args {
     /// empty directory [default: as for `quorate run`]
     #[arg(long, alias = "state-dir", env = "QUORATE_PREFIX", value_name = "DIR")]
     prefix: Option<PathBuf>,
-    /// Only show what would change. The list leaves out the restarts that a changed file would
-    /// trigger, and the exit code does not tell you whether anything would change
+    /// Only show what would change. The list leaves out undos, and the restarts that a changed file
+    /// would trigger. The exit code does not tell you whether anything would change
     #[arg(shared = Flag::DryRun, alias = "noop")]
     dry_run: bool,
     /// With --dry-run: also show the lines that would change in each file

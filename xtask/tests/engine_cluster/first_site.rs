@@ -173,7 +173,7 @@ fn own_graph_file_takes_precedence_over_deploys() {
     let runs = |host: &str, name: &str| {
         demo.until(&["exec", host, "--", &format!("quorate status | grep '^graph *{name} '")]);
     };
-    let advice = |host: &str| format!("exec {host} -- rm {GRAPH}`, and deploy again");
+    let advice = |host: &str| format!("exec {host} -- rm {GRAPH}`, and then `cargo xtask");
 
     demo.expect(0, &["up", "--nodes", "2", "--voters", "1", "--wait", "120s"]);
     let text = demo.expect(0, &["cp", &own, &format!("h2:{GRAPH}")]);

@@ -99,11 +99,12 @@ pub(crate) async fn follow_files(
 
 /// Says that the graph file of these nodes wins, and how to change that.
 pub(crate) fn own_file_advice(cluster: &str, hosts: &[String]) -> String {
+    let flag = names::flag(cluster);
     format!(
         "deploys do not reach {}, because a node's own {GRAPH} takes precedence. To change that, \
-         run `cargo xtask cluster{} exec {} -- rm {GRAPH}`, and deploy again",
+         run `cargo xtask cluster{flag} exec {} -- rm {GRAPH}`, and then \
+         `cargo xtask cluster{flag} deploy DIR`",
         hosts.join(", "),
-        names::flag(cluster),
         hosts.join(","),
     )
 }
