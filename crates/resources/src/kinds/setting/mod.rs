@@ -40,9 +40,9 @@ const FIELDS: &[FieldDef] = &[
     .also_called("option setting"),
     FieldDef::text(
         "value",
-        "the value, without a final line break; in JSON and TOML, `8080`, `true` and `[1, 2]` \
-         become a number, a boolean and a list, but a number or boolean that replaces a string \
-         stays a string",
+        "the value, without a final line break; in JSON and TOML, `8080`, `true` and \
+         `\"[1, 2]\"` become a number, a boolean and a list, but a number or boolean that replaces \
+         a string stays a string",
     )
     .also_called("content val"),
     FieldDef::text(
