@@ -238,6 +238,7 @@ fn engine_commands_files_and_logs_reach_the_nodes() {
     assert!(text.contains("h1, h2: made with other options"), "{text}");
     shells(&demo);
     assert_eq!(demo.expect(0, &["exec", "h2", "--", "hostname"]), "h2\n");
+    demo.expect(0, &["exec", "h2", "--", "mkdir /data"]);
     assert_eq!(demo.expect(0, &["exec", "h1", "--", "echo", "a b", "$HOME"]), "a b $HOME\n");
     assert_eq!(
         demo.expect(7, &["exec", "h1", "--", "echo out; echo err >&2; exit 7"]),

@@ -45,6 +45,8 @@ pub(crate) fn collect(given: &Given, arch: &str) -> anyhow::Result<Contents> {
         base.insert(path.to_owned(), Entry::File(0o644, text.as_bytes().to_vec()));
     }
     for (path, mode) in [
+        // Podman gives `/` the mode 555 otherwise, and a node lacks the capability to ignore that.
+        ("", 0o755),
         ("tmp", 0o1777),
         ("var/tmp", 0o1777),
         ("root", 0o700),

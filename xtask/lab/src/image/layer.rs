@@ -15,7 +15,7 @@ pub(crate) enum Entry {
 }
 
 /// The contents of an image layer. Each key is a path without the leading slash, such as
-/// `etc/hosts`.
+/// `etc/hosts`. The empty path is the root.
 pub(crate) type Entries = BTreeMap<String, Entry>;
 
 /// Adds the missing parent folders of every entry, with mode 0755.
@@ -47,7 +47,14 @@ pub(crate) fn tar(entries: &Entries) -> std::io::Result<Vec<u8>> {
                 header.set_entry_type(tar::EntryType::Directory);
                 header.set_mode(*mode);
                 header.set_size(0);
-                builder.append_data(&mut header, format!("{path}/"), std::io::empty())?;
+                if path.is_empty() {
+                    // Podman skips an entry `./`, and `append_data` refuses the name `/`.
+                    header.as_old_mut().name[0] = b'/';
+                    header.set_cksum();
+                    builder.append(&header, std::io::empty())?;
+                } else {
+                    builder.append_data(&mut header, format!("{path}/"), std::io::empty())?;
+                }
             }
             Entry::File(mode, bytes) => {
                 header.set_entry_type(tar::EntryType::Regular);
@@ -76,6 +83,7 @@ mod tests {
             ("usr/bin/etcd".to_owned(), Entry::File(0o755, b"x".to_vec())),
             ("bin/sh".to_owned(), Entry::Link("busybox".to_owned())),
             ("tmp".to_owned(), Entry::Folder(0o1777)),
+            (String::new(), Entry::Folder(0o755)),
         ]));
         let bytes = tar(&entries).unwrap();
         assert_eq!(bytes, tar(&entries.clone()).unwrap());
@@ -91,6 +99,7 @@ mod tests {
             })
             .collect();
         let wanted = [
+            ("/", 0o755),
             ("bin/", 0o755),
             ("bin/sh", 0o777),
             ("tmp/", 0o1777),
