@@ -89,6 +89,7 @@ impl Runner<'_> {
             console.how == Match::Subset || step.expected.iter().any(|it| it == "...");
         if let Some((node, compared)) = late.filter(|_| skips_lines && returned.is_none()) {
             seen.unfinished = compared;
+            self.time_left()?;
             let place = if all.len() > 1 { format!(" on {node}") } else { String::new() };
             let limit = humantime::format_duration(limit);
             bail!("the expected lines did not appear{place} within {limit}");

@@ -111,7 +111,10 @@ impl Runner<'_> {
                 self.is_stuck = true;
                 let limit = humantime::format_duration(console.timeout);
                 let last = self.cluster.generalise(lines.last().map_or("", String::as_str));
-                format!("no prompt within {limit}; the last line is `{last}`")
+                match self.time_left() {
+                    Ok(_) => format!("no prompt within {limit}; the last line is `{last}`"),
+                    Err(late) => late.to_string(),
+                }
             }
             Some(end) => return Ok(Ended::new(end, lines)),
         };

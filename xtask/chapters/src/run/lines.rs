@@ -1,6 +1,6 @@
 //! Turns what a command has printed into the lines that are compared, and looks for findings.
 
-use anyhow::anyhow;
+use anyhow::bail;
 
 use super::as_written::AsWritten;
 use super::session::{self, Ended, Progress};
@@ -35,7 +35,7 @@ impl<'a> Runner<'a> {
             record.lines = compared(&lines);
             real = Some(lines);
         }
-        let exits = ended.iter().map(|it| exit_code(it.end, console));
+        let exits = ended.iter().map(|it| self.exit_code(it.end, console));
         let exits = exits.collect::<anyhow::Result<Vec<i64>>>();
         let exits = exits.inspect_err(|_| seen.unfinished.clone_from(&record.lines))?;
         let odd = exits.iter().find(|exit| step.exit.is_some_and(|expected| expected != **exit));
@@ -47,6 +47,27 @@ impl<'a> Runner<'a> {
         seen.steps.push(record);
         seen.real.extend(real);
         Ok(())
+    }
+
+    /// The exit code of a command, or why it has none.
+    fn exit_code(&self, end: Progress, console: &Console) -> anyhow::Result<i64> {
+        match end {
+            Progress::Done(code) => Ok(code),
+            Progress::Exited(code) => {
+                let code = code.map_or_else(String::new, |code| format!(" with exit code {code}"));
+                bail!("the command ended the shell{code}; run it in a subshell, like `(exit 3)`")
+            }
+            Progress::TooMuch => bail!("the block printed more than 8 MiB; add `| head`"),
+            Progress::Late | Progress::Printed => {
+                // The limit of the chapter may have come first.
+                self.time_left()?;
+                bail!(
+                    "timed out after {}; allow more with `timeout=`, or keep it running with \
+                     `bg=NAME`",
+                    humantime::format_duration(console.timeout)
+                )
+            }
+        }
     }
 
     /// The first failure inside a command that has succeeded, unless the text shows it.
@@ -213,20 +234,4 @@ impl<'a> Runner<'a> {
 
 fn compared(lines: &[Line]) -> Vec<String> {
     lines.iter().map(Line::compared).collect()
-}
-
-/// The exit code of a command, or why it has none.
-fn exit_code(end: Progress, console: &Console) -> anyhow::Result<i64> {
-    match end {
-        Progress::Done(code) => Ok(code),
-        Progress::Exited(code) => {
-            let code = code.map_or_else(String::new, |code| format!(" with exit code {code}"));
-            Err(anyhow!("the command ended the shell{code}; run it in a subshell, like `(exit 3)`"))
-        }
-        Progress::TooMuch => Err(anyhow!("the block printed more than 8 MiB; add `| head`")),
-        Progress::Late | Progress::Printed => Err(anyhow!(
-            "timed out after {}; allow more with `timeout=`, or keep it running with `bg=NAME`",
-            humantime::format_duration(console.timeout)
-        )),
-    }
 }

@@ -323,7 +323,7 @@ impl<'a> Runner<'a> {
         let left = self.deadline.saturating_duration_since(Instant::now());
         anyhow::ensure!(
             !left.is_zero(),
-            "the chapter took longer than {}",
+            "the chapter took longer than {}; allow more with `timeout` in its header",
             humantime::format_duration(self.chapter.header.timeout)
         );
         Ok(left)

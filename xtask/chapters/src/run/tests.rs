@@ -59,8 +59,12 @@ impl Cluster for Fake {
     fn nodes(&self) -> Vec<String> {
         ["h1", "h2", "h3"].map(str::to_owned).to_vec()
     }
-    fn exec(&self, node: &str, script: &str, _timeout: Duration) -> anyhow::Result<Output> {
+    fn exec(&self, node: &str, script: &str, timeout: Duration) -> anyhow::Result<Output> {
         let mut output = self.answer(node, script);
+        if script.ends_with("sleep infinity") {
+            std::thread::sleep(timeout);
+            output.timed_out = true;
+        }
         let path = script.strip_prefix("sha256sum '").and_then(|rest| rest.strip_suffix('\''));
         if let (Some(path), true) = (path, output.lines.is_empty()) {
             let (noted, begin) = (self.noted.lock(), format!("{node}: {path} = "));
@@ -187,6 +191,14 @@ fn another_exit_code_and_a_timeout_are_drifts() {
     assert!(reports(&drifts(&chapter, &observed)).contains("exit 2 instead of 1"));
     let observed = run(&chapter, &Fake::default().on("fail", &[(137, "TIMEOUT")]));
     assert!(reports(&drifts(&chapter, &observed)).contains("timed out after 10s"));
+}
+
+#[test]
+fn limit_of_the_chapter_is_named_when_it_ends_a_command() {
+    let mut chapter = good("```console {node=h1 id=a timeout=5m}\n$ sleep infinity\n```\n");
+    chapter.header.timeout = Duration::from_millis(200);
+    let report = reports(&drifts(&chapter, &run(&chapter, &Fake::default())));
+    assert!(report.contains("longer than 200ms; allow more with `timeout` in its"), "{report}");
 }
 
 #[test]
