@@ -53,6 +53,10 @@ impl HostSurroundings for AgentSurroundings<'_> {
         match verdict.health {
             Health::Healthy if self.health.is_confirmed(check) => CheckHealth::Confirmed,
             Health::Healthy => CheckHealth::Healthy,
+            // The run that has restarted a unit can end before its monitor has seen it stay up.
+            Health::Unhealthy if check.kind() == "svc" && self.health.may_have_recovered(check) => {
+                CheckHealth::Undecided
+            }
             Health::Unhealthy => CheckHealth::Unhealthy,
             _ if check.kind() == "probe" && verdict.reason.is_none() => CheckHealth::Unchecked,
             _ => CheckHealth::Undecided,

@@ -59,6 +59,8 @@ struct Entry {
     verdict: Verdict,
     /// Whether a check has passed that began after the last request.
     has_passed: bool,
+    /// Whether the last [`HealthBoard::recheck`] still lacks its result.
+    is_rechecking: bool,
     requests: watch::Sender<Requests>,
 }
 
@@ -67,10 +69,15 @@ impl Entry {
         self.has_passed && self.verdict.health == Health::Healthy
     }
 
+    fn may_have_recovered(&self) -> bool {
+        self.is_rechecking && self.verdict.health == Health::Unhealthy
+    }
+
     /// The parts whose change wakes the readers.
-    fn outline(&self) -> (Health, Option<Alarm>, bool, bool) {
+    fn outline(&self) -> (Health, Option<Alarm>, [bool; 3]) {
         let is_unchecked = self.verdict.health == Health::Unknown && self.verdict.reason.is_none();
-        (self.verdict.health, self.verdict.alarm, self.is_confirmed(), is_unchecked)
+        let flags = [self.is_confirmed(), self.may_have_recovered(), is_unchecked];
+        (self.verdict.health, self.verdict.alarm, flags)
     }
 }
 
@@ -96,10 +103,16 @@ impl HealthBoard {
         self.lock().get(id).is_some_and(Entry::is_confirmed)
     }
 
+    /// Whether the resource is unhealthy only until the last [`Self::recheck`] has its result.
+    pub fn may_have_recovered(&self, id: &ResourceId) -> bool {
+        self.lock().get(id).is_some_and(Entry::may_have_recovered)
+    }
+
     /// Asks for a check now, as after a restart. The health stays as it is until then.
     pub fn recheck(&self, id: &ResourceId) {
         if let Some(entry) = self.lock().get_mut(id) {
             entry.has_passed = false;
+            entry.is_rechecking = true;
             entry.requests.send_modify(|requests| requests.rechecks += 1);
         }
     }
@@ -168,6 +181,15 @@ impl MonitorLink {
 
     /// `has_passed` is the result of the check itself, before any threshold.
     pub(crate) fn report(&self, verdict: Verdict, has_passed: bool) {
+        self.write(verdict, Some(has_passed));
+    }
+
+    /// Reports the health while the check still goes on.
+    pub(crate) fn report_meanwhile(&self, verdict: Verdict) {
+        self.write(verdict, None);
+    }
+
+    fn write(&self, verdict: Verdict, result: Option<bool>) {
         let mut entries = self.board.lock();
         let is_replaced = self.requests.has_changed().is_err();
         let requests = *self.requests.borrow();
@@ -178,7 +200,10 @@ impl MonitorLink {
 
         let before = entry.outline();
         entry.verdict = verdict;
-        entry.has_passed |= has_passed && requests == self.seen;
+        if let Some(has_passed) = result.filter(|_| requests == self.seen) {
+            entry.has_passed |= has_passed;
+            entry.is_rechecking = false;
+        }
         if entry.outline() != before {
             self.board.changes.send_replace(());
         }
@@ -206,6 +231,27 @@ mod tests {
         link.begin_check();
         pass(&link);
         assert!(board.is_confirmed(&id));
+    }
+
+    #[test]
+    fn restarted_service_fails_only_by_a_finished_check() {
+        let board = HealthBoard::default();
+        let id = ResourceId::new("svc", "s");
+        let unhealthy = || Verdict { health: Health::Unhealthy, ..Verdict::default() };
+        let mut link = board.add(&id);
+        link.begin_check();
+        board.recheck(&id);
+        link.report(unhealthy(), false);
+        assert!(board.may_have_recovered(&id), "the check is from before the restart");
+
+        link.begin_check();
+        link.report_meanwhile(unhealthy());
+        assert!(board.may_have_recovered(&id), "the service is on probation");
+
+        let changes = board.subscribe();
+        link.report(unhealthy(), false);
+        assert!(!board.may_have_recovered(&id));
+        assert!(changes.has_changed().unwrap());
     }
 
     #[test]

@@ -106,7 +106,11 @@ impl UnitMonitor {
                 None
             }
         };
-        link.report(memory.verdict.clone(), memory.verdict.health == Health::Healthy);
+        if due.is_some() && due == memory.probation_end {
+            link.report_meanwhile(memory.verdict.clone());
+        } else {
+            link.report(memory.verdict.clone(), memory.verdict.health == Health::Healthy);
+        }
 
         let reading = memory.last.insert(reading);
         tokio::select! {
