@@ -67,11 +67,14 @@ async fn compare(packer: &str, is_piped: bool) -> Result<(), String> {
     make_tree(&path("tree"));
 
     // An old format leaves out what it cannot store, and then the packer exits with an error.
-    let output = if is_piped { "- . | cat >../archive" } else { "../archive ." };
     let program = packer.split(' ').next().unwrap();
-    let script = format!(
-        "cd tree; {packer} -cf {output}; mkdir ../tar; {program} -C ../tar -xpf ../archive"
+    let mut script = format!(
+        "cd tree; {packer} -cf ../archive .; mkdir ../tar; {program} -C ../tar -xpf ../archive"
     );
+    // bsdtar pads what it writes to a pipe, and cannot always read such an archive itself.
+    if is_piped {
+        script += &format!("; {packer} -cf - . | cat >../archive");
+    }
     let packed = Command::new("sh").args(["-c", &script]).current_dir(&folder).output().unwrap();
     let expected = describe(&path("tar"));
     assert!(expected.len() > 5, "{packer}: {packed:?}");
