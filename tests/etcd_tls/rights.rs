@@ -228,25 +228,18 @@ async fn token_gives_a_host_no_more_labels_than_the_limit() {
     stop_all([one]).await;
 }
 
-/// A cancelled task may hold the lock of the state directory for a moment after the stop.
-async fn stop_and_unlock(agent: ClusterHandle) {
-    let folder = std::sync::Arc::downgrade(&agent.state);
-    stop_all([agent]).await;
-    until_true("the state directory is free", || folder.strong_count() == 0).await;
-}
-
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs etcd"]
 async fn revocation_list_outlives_no_restart_or_rejoin() {
     let (first, one) = founder().await;
-    stop_and_unlock(one).await;
+    stop_all([one]).await;
     let list = first.path("state/tls/revoked.crl");
     let earlier = list.with_extension("earlier");
     std::fs::hard_link(&list, &earlier).unwrap();
 
     let one = started(first.config(&[])).await;
     until_true("the list is new", || earlier.metadata().unwrap().nlink() == 1).await;
-    stop_and_unlock(one).await;
+    stop_all([one]).await;
 
     let state = first.path("state");
     reset::run(&state, &reset::owner(&state).unwrap(), "rejoin", false).unwrap();

@@ -1,5 +1,6 @@
 //! Runs the cluster code of a [`Host`] inside the test process. Its etcd is still a child process.
 
+use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -111,9 +112,17 @@ pub async fn put(store: &Arc<dyn Store>, key: &str, value: &str) -> bool {
     store.txn(Txn { when: Vec::new(), then: vec![put] }).await.is_ok_and(|c| c.applied)
 }
 
-/// Stops an agent.
+/// Stops an agent, and waits until its state directory is free. The end of a real agent's process
+/// frees it, but here a cancelled task can hold it for another moment.
 pub async fn stop(handle: ClusterHandle, mode: StopMode) {
+    let lock = File::open(handle.state.path().join("lock"));
     handle.stop(tokio::sync::watch::channel(mode).1).await;
+
+    // The directory is gone if the test has dropped its `Host`.
+    let Ok(lock) = lock else { return };
+    let freed = spawn_blocking(move || lock.lock().and_then(|()| lock.unlock()));
+    let freed = tokio::time::timeout(DEADLINE, freed).await;
+    assert!(matches!(freed, Ok(Ok(Ok(())))), "the state directory stays locked: {freed:?}");
 }
 
 /// Stops agents at once. They stay members.
