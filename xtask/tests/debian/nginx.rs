@@ -263,8 +263,8 @@ fn engine_release_that_fails_after_seconds_goes_no_further() {
     assert_eq!(broken.len(), 1, "{broken:?}");
     farm.await_answers(&other_backends(&broken), "1");
 
-    // A turn now passes before the failure, which comes during the turn of the second host.
-    farm.0.succeed("release=2 rise=3 refresh=restart", "--wait 120");
+    // A turn now ends four seconds after the restart. So the failure comes in the second turn.
+    farm.0.succeed("release=2 rise=5 refresh=restart", "--wait 120");
     let broken = farm.deploy_bad("late2", "");
     assert!(broken.len() < 3, "{broken:?}");
     farm.await_answers(&other_backends(&broken), "2");
