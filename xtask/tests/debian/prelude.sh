@@ -50,5 +50,5 @@ deb() {
     repo-add "$1$2.deb"
     apt-get -qq update
 }
-trap 'cat log' EXIT
+trap '[ ! -e log ] || cat log' EXIT
 set -x

@@ -57,4 +57,5 @@ app bad 'refresh: restart'
 soon "test \$(wc -l </run/starts) -ge 5"
 is_limited
 app good 'refresh: restart'
-soon 'systemctl is-active app && quorate status'
+soon 'systemctl is-active app && quorate status | grep "^converged *yes"'
+quorate status
