@@ -8,7 +8,7 @@ use support::{PROGRAM, Said, wait_with};
 
 use crate::deploy::cluster::{Cluster, put};
 
-const HANG: &str = "shell: /bin/sh, cmd: 'until test -e OUT/go; do sleep 0.2; done'";
+const HANG: &str = "shell: /bin/sh, cmd: 'until test -e OUT/go -o ! -d OUT; do sleep 0.2; done'";
 
 fn run(cluster: &Cluster, words: &str) -> Said {
     let mut command = PROGRAM.command();
