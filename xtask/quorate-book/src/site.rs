@@ -179,11 +179,8 @@ impl Test<'_> {
     }
 
     fn deploy(&self, site: &str) -> anyhow::Result<String> {
-        // The nodes hold no data of value. An older quorate does not ask for this consent.
-        let asks = self.sh(self.first, "quorate deploy --help")?.contains("--allow-undocmd");
-        let consent = if asks { "--allow-undocmd all" } else { "" };
-
-        self.sh(self.first, &format!("{DEPLOY} --wait 600 {consent} {site}/"))
+        // The nodes hold no data of value, so no change needs consent.
+        self.sh(self.first, &format!("{DEPLOY} --wait 600 --confirm all {site}/"))
     }
 
     /// Waits until a host has converged, and returns its status.
