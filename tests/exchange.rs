@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use quorate::agent::exchange::{ExchangeTasks, ExportsView, start};
+use quorate::agent::exchange::{ClusterInputs, ExchangeTasks, ExportsView, start};
 use quorate::cluster::etcd_store::{Endpoints, EtcdStore};
 use quorate::exchange::ExportTopic;
 use quorate::exchange::publish::plan::{Session, StoredExports, WantedExport, plan};
@@ -265,7 +265,7 @@ fn collector(store: Arc<Counted>, folder: &Path, name: &str, kinds: &[&str]) -> 
         folder.join(name),
         false,
         granted,
-        watch::channel(None).1,
+        ClusterInputs { name_claim: watch::channel(None).1, needs_digest: watch::channel(true).1 },
         Default::default(),
     );
     exchange.follower.interest.send_replace(Some(Interest::of(&rules, ThisHost::new(host(name)))));

@@ -28,7 +28,6 @@ mod secret_files;
 mod settings;
 mod shutdown;
 mod state_files;
-mod stored_exports;
 mod systemd;
 pub(crate) mod temporary_state;
 #[cfg(test)]

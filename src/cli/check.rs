@@ -20,7 +20,7 @@ use crate::fleet::findings::{Finding, Findings, diagnostics, has_colour, templat
 use crate::fleet::{CommandError, idle_rules};
 use crate::stderr::tell;
 use quorate_base::diag::{self, Diagnostic, Severity, Sources};
-use quorate_base::facts::{Ability, Facts};
+use quorate_base::facts::Facts;
 use quorate_base::ident::{HostName, counted};
 use quorate_exchange::deploy::SITE_FILE;
 use quorate_resources::graph::{self, Program};
@@ -210,7 +210,7 @@ fn check_site<'h>(
     if hosts.is_empty() {
         check_imagined_hosts(path, &source, &reading.findings, findings);
     }
-    if hosts.is_empty() && source.needs().abilities.contains(&Ability::Undo) {
+    if hosts.is_empty() && source.has_undo_keys() {
         let host = expand::Host { me: &any_host(), facts: &Facts::default(), private: None };
         let program = source.for_host(host, memo).program;
         findings.add(None, &reading.sources, &misordered_sets(program.as_deref(), host.me));

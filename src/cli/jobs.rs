@@ -237,7 +237,7 @@ pub(super) fn upgrade(args: &Upgrade) -> CommandResult {
 }
 
 impl Upgrade {
-    /// quorate comes first, because an older agent cannot install an etcd.
+    /// The jobs in their order.
     fn jobs(&self) -> Result<Vec<(Task, Work<'_>)>, CommandError> {
         let mut jobs = Vec::new();
         if let Some(version) = &self.version {

@@ -45,7 +45,7 @@ start with `waiting` are only for your information. These lines list things that
 chosen to keep or skip, for example because the site uses `expect`, `gone: forget` or `ifcmd`.
 
 With --on, the JSON output has the key `hosts`. Each entry has `host`, `state` and either `status` \
-or `text`. `state` is `answered`, `offline`, `too-old`, `own-file`, `late` or `error`. An offline \
+or `text`. `state` is `answered`, `offline`, `own-file`, `late` or `error`. An offline \
 host has `last_seen`, in Unix seconds, if the time is known.
 
 Main keys of the JSON output:

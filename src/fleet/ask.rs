@@ -38,7 +38,6 @@ const TEXT_MAX: usize = 2_000;
 pub(crate) enum NoAnswer {
     /// With the time at which the host was last seen, if that is known.
     Offline(Option<u64>),
-    TooOld,
     /// The host runs its own graph file, without the flag that allows questions.
     Unwilling,
     Late,
@@ -57,7 +56,6 @@ impl NoAnswer {
             NoAnswer::Offline(Some(at)) => {
                 return ("offline", format!("offline, {}", time::last_seen(*at)));
             }
-            NoAnswer::TooOld => ("too-old", "too old to answer; upgrade its agent"),
             NoAnswer::Unwilling => {
                 ("own-file", "runs its own graph file; start its agent with --answer-questions")
             }
@@ -80,13 +78,12 @@ pub(super) fn plain_up_to(text: &str, limit: usize) -> String {
 
 /// Why a host is not asked at all.
 pub(crate) fn obstacle(host: &KnownHost) -> Option<NoAnswer> {
-    match host.record.as_ref().map(|record| &record.answers) {
-        _ if !host.online => Some(NoAnswer::Offline(None)),
-        Some(None) => Some(NoAnswer::TooOld),
-        Some(Some(answers)) if *answers == Willingness::No => Some(NoAnswer::Unwilling),
-        // An agent that has just started, or runs with --dry-run, has not said whether it answers.
-        _ => None,
+    if !host.online {
+        return Some(NoAnswer::Offline(None));
     }
+    // An agent that has just started, or runs with --dry-run, has not said whether it answers.
+    let record = host.record.as_ref()?;
+    (record.answers == Willingness::No).then_some(NoAnswer::Unwilling)
 }
 
 /// Asks the hosts, and waits at most `limit` for them. A dry run needs its `directory`.

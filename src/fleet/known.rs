@@ -8,7 +8,7 @@ use super::CommandError;
 use crate::protocol::host_list::HostList;
 pub(crate) use crate::protocol::host_list::update_host;
 use quorate_base::collections::CollectMap as _;
-use quorate_base::facts::{self, Ability, Facts, FactsRecord, Needs};
+use quorate_base::facts::{self, Facts, FactsRecord};
 use quorate_base::ident::HostName;
 use quorate_base::store::follow::{FollowEvent, follow};
 use quorate_base::store::host_settings::{self, HostSettings};
@@ -52,7 +52,7 @@ pub(crate) struct Known {
     pub(crate) published: i64,
     /// The hosts whose exports count.
     pub(crate) present: Arc<Vec<HostName>>,
-    /// The last facts of each host. An older agent has none.
+    /// The last facts of each host.
     pub(crate) facts: BTreeMap<HostName, FactsRecord>,
     /// The revision at which authentication was enabled.
     pub(crate) auth_since: Option<i64>,
@@ -118,11 +118,6 @@ impl Known {
 
     /// Why a host would not take a job from a deployer.
     pub(super) fn job_obstacle(&self, name: &HostName) -> Option<String> {
-        self.obstacle_to(Ability::Jobs, name)
-    }
-
-    /// The same for a job that needs this ability.
-    pub(super) fn obstacle_to(&self, ability: Ability, name: &HostName) -> Option<String> {
         let Some(host) = self.hosts.get(name).filter(|host| host.online) else {
             return Some(HostState::Offline.text(None));
         };
@@ -132,9 +127,7 @@ impl Known {
         if !host.follows() {
             return Some(HostState::OwnFile(None).text(None));
         }
-        let needs = Needs { abilities: [ability].into(), ..Needs::default() };
-        let lack = needs.lack(self.facts.get(name))?;
-        Some(format!("its agent {lack}; run `quorate host upgrade --package FILE ssh://{name}`"))
+        None
     }
 
     /// Reads the public keys. A key from before authentication does not count, and its host is

@@ -54,8 +54,8 @@ pub(super) async fn ask_about<T: DeserializeOwned>(
     let signer = access.certificate.as_ref().map(|(_, key)| key);
     let asking = Asking { signer, ..Asking::new(&*store, patience) };
     let mut error = CommandError::refused(
-        "only a voter that receives deploys does this for a deployer, and none is online and new \
-         enough; run the command on a member",
+        "only a voter that receives deploys does this for a deployer, and none is online; run \
+         the command on a member",
     );
     for voter in voters.iter().flat_map(|voter| HostName::parse(&voter.host)) {
         if known.job_obstacle(&voter).is_some() {

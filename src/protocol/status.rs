@@ -25,10 +25,8 @@ pub(crate) fn with_reports(
     digest: &str,
 ) -> Status {
     let missing = convergence::missing(present, reports, digest);
-    let deploys = reports.iter().filter_map(|(host, report)| {
-        let deploy = report.deploy.as_ref().filter(|deploy| deploy.follows)?;
-        Some((host.to_string(), deploy.id.unwrap_or_default()))
-    });
+    let followers = reports.iter().filter(|(_, report)| report.deploy.follows);
+    let deploys = followers.map(|(host, report)| (host.to_string(), report.deploy.id.unwrap_or(0)));
     Status {
         cluster_converged: Some(!present.is_empty() && missing.is_empty()),
         cluster_missing: Some(missing),

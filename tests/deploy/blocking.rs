@@ -1,9 +1,7 @@
 //! Tests deploys of rules with `expect.block`.
 
-use quorate::facts::{Ability, FactsRecord};
-
 use crate::deploy::cluster::Cluster;
-use crate::deploy::sites::{site, store_facts};
+use crate::deploy::sites::site;
 
 const PEERS: &str = "\
 resources:
@@ -33,21 +31,5 @@ fn deadlock_across_hosts_is_not_stored() {
     for words in [&["plan"][..], &[]] {
         cluster.deploy(words).exits(1).says("rule `peers` would deadlock");
     }
-    assert!(cluster.stored()[0].is_empty());
-}
-
-#[test]
-#[ignore = "needs etcd"]
-fn block_is_not_stored_for_an_older_agent() {
-    let mut cluster = Cluster::new();
-    cluster.kill("h3");
-    let abilities = Ability::OWN.into_iter().filter(|it| *it != Ability::Block).collect();
-    store_facts(&cluster, "h3", &FactsRecord { language: 3, abilities, ..FactsRecord::default() });
-    let refusal = "the agent on h3 does not know `expect.block`";
-    site(&cluster, PEERS);
-    cluster.deploy(&[]).exits(1).says(refusal);
-    let rule = "{rule: r, kind: file, into: OUT/, expect: {min: 1, block: false}}";
-    cluster.write("site.yaml", &format!("graph: g\ncollect: [{rule}]\n"));
-    cluster.deploy(&[]).exits(1).says(refusal);
     assert!(cluster.stored()[0].is_empty());
 }

@@ -3,11 +3,10 @@
 use std::fs;
 use std::process::Command;
 
-use quorate::facts::{Ability, FactsRecord};
 use support::{PROGRAM, Said, StatusExt};
 
 use crate::deploy::cluster::{Cluster, put, records};
-use crate::deploy::sites::{site, store_facts};
+use crate::deploy::sites::site;
 use crate::deploy::undoing::{deploy, on_h1, pair};
 
 const WARNS: &str = "gone: remove";
@@ -130,22 +129,6 @@ fn older_deployer_is_held_only_if_the_site_demands_consent() {
         assert_eq!(held_on_h2(&cluster, 2), held);
         assert_eq!(have_rows(&cluster)[1], held.is_some());
     }
-}
-
-#[test]
-#[ignore = "needs etcd"]
-fn deploy_names_an_older_agent_and_what_it_would_run() {
-    let database = DATABASE.replace("ifcmd: 'test ! -e ", "creates: '");
-    let mut cluster = with_rows(WARNS, &database);
-    cluster.stop("h2");
-    let abilities = [Ability::Undo].into();
-    store_facts(&cluster, "h2", &FactsRecord { language: 3, abilities, ..FactsRecord::default() });
-    deploy(&cluster, CONFIRMS, &database, &[]).exits(1).says("the agent on h2 does not know");
-
-    let edited = database.replace("mkdir", "mkdir -p").replace("rm -r", "rm -rf");
-    let said = deploy(&cluster, WARNS, &edited, &["--json"]).exits(0);
-    assert_eq!(said.says("the agent on h2 is too old").json()["undocmds"][0]["host"], "h2");
-    assert_eq!(have_rows(&cluster), [true, true]);
 }
 
 #[test]

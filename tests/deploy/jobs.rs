@@ -3,11 +3,9 @@
 use std::fs;
 use std::process::Stdio;
 
-use quorate::facts::{Ability, FactsRecord};
 use support::{PROGRAM, Said, StatusExt, wait_for};
 
 use crate::deploy::cluster::Cluster;
-use crate::deploy::sites::store_facts;
 
 /// Builds `quorate exec FLAGS -- sh -c SCRIPT` for `h1`.
 fn command(cluster: &Cluster, flags: &str, script: &str) -> std::process::Command {
@@ -86,17 +84,6 @@ fn paused_host_starts_nothing_and_long_lines_stay_whole() {
     exec(&cluster, "--on all", "touch OUT/h1/runs").exits(1);
     assert_eq!(cluster.file("h1", "runs"), None);
     exec(&cluster, "--on h1", "printf %05000d 0").exits(0).says(&"0".repeat(5000));
-}
-
-#[test]
-#[ignore = "needs etcd"]
-fn older_agent_gets_no_command_with_a_drain() {
-    let cluster = Cluster::before_second_deploy();
-    let abilities = Ability::OWN.into_iter().filter(|ability| *ability != Ability::Drain).collect();
-    store_facts(&cluster, "h3", &FactsRecord { language: 3, abilities, ..FactsRecord::default() });
-    let refused = exec(&cluster, "--on all --drain", "touch OUT/h1/runs").exits(1);
-    refused.says("h3        its agent does not know `exec --drain`");
-    assert_eq!(cluster.file("h1", "runs"), None);
 }
 
 #[test]

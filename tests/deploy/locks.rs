@@ -3,7 +3,6 @@
 
 use std::fs;
 
-use quorate::facts::{Ability, FactsRecord};
 use quorate::locks;
 use quorate::protocol::status::verdict::WaitCause;
 use quorate::store::Change;
@@ -11,7 +10,7 @@ use serde_json::json;
 use support::{Said, Site, StatusExt as _, wait_with};
 
 use crate::deploy::cluster::{Cluster, put};
-use crate::deploy::sites::{site, store_facts};
+use crate::deploy::sites::site;
 use crate::deploy::waits::explains;
 
 const HOSTS: [&str; 3] = ["h1", "h2", "h3"];
@@ -427,21 +426,6 @@ fn single_run_takes_only_its_own_lock_and_leaves_none() {
     assert_eq!(agent.exit_code(), 0);
     assert!(agent.log().contains("released the lock `a`"), "{}", agent.log());
     run(&cluster, "h1", "lock list").says("no host holds a lock");
-}
-
-#[test]
-#[ignore = "needs etcd"]
-fn lock_is_not_stored_for_an_older_agent() {
-    let mut cluster = Cluster::new();
-    cluster.kill("h3");
-    let abilities = Ability::OWN.into_iter().filter(|it| *it != Ability::Health).collect();
-    store_facts(&cluster, "h3", &FactsRecord { language: 3, abilities, ..FactsRecord::default() });
-    let resources = "resources: {exec: [{name: 'true', lock: web}]}\n";
-    for head in ["language: 2\ngraph: g\n", "graph: g\n"] {
-        cluster.write("site.yaml", &format!("{head}{resources}"));
-        cluster.deploy(&[]).exits(1).says("the agent on h3 does not know");
-    }
-    assert!(cluster.stored()[0].is_empty());
 }
 
 #[test]

@@ -1,13 +1,12 @@
-//! Tests roles in mcl on several hosts: plans, secrets, older agents, and values of other hosts.
+//! Tests roles in mcl on several hosts: plans, secrets, and values of other hosts.
 
 use std::fs;
 
-use quorate::facts::FactsRecord;
 use support::age::Age;
 use support::{assert_within, timed, tree};
 
 use crate::deploy::cluster::{Cluster, put, records};
-use crate::deploy::sites::{SECRET, leaks, planned, site, store_facts};
+use crate::deploy::sites::{SECRET, leaks, planned, site};
 
 fn pair() -> Cluster {
     let mut cluster = Cluster::of(&["h1", "h2"]);
@@ -105,14 +104,8 @@ fn secret_passes_through_a_template_into_its_file() {
 
 #[test]
 #[ignore = "needs etcd"]
-fn older_agent_gets_no_mcl_and_stored_yaml_still_wins() {
-    let mut cluster = pair();
-    cluster.kill("h2");
-    store_facts(&cluster, "h2", &FactsRecord { language: 3, ..FactsRecord::default() });
-    role(&cluster, "");
-    let (output, written) = cluster.written_during(|| cluster.deploy(&[]));
-    output.exits(1).says("the agent on h2 does not know mcl");
-    assert_eq!(written, [""; 0]);
+fn stored_yaml_wins_over_mcl() {
+    let cluster = pair();
     let yaml = cluster.fill("resources: {file: [{name: OUT/h1/f, content: yaml}]}");
     let files = [
         ("site.yaml", "language: 2\ngraph: g\nroles: [a]"),

@@ -4,11 +4,10 @@ use std::fs;
 use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
 
-use quorate::facts::{Ability, FactsRecord};
 use quorate::store::Change;
 use support::web_server::WebServer;
 
-use crate::deploy::sites::{site, store_facts};
+use crate::deploy::sites::site;
 use crate::deploy::undoing::{deploy, on_h1, pair};
 
 #[test]
@@ -69,34 +68,4 @@ fn step_that_becomes_unhealthy_is_rolled_back() {
     let said = cluster.deploy(&["--again", "--steps", "1,all", "--healthy-for", "1s"]).exits(0);
     assert_eq!(said.err.matches("watching").count(), 2, "{}", said.err);
     cluster.all_have("f", "new");
-}
-
-#[test]
-#[ignore = "needs etcd"]
-fn health_keys_are_not_stored_for_an_older_agent() {
-    let mut cluster = pair();
-    cluster.stop("h2");
-    let is_old = |ability: &Ability| ![Ability::Health, Ability::Headers].contains(ability);
-    let abilities = Ability::OWN.into_iter().filter(is_old).collect();
-    store_facts(&cluster, "h2", &FactsRecord { language: 3, abilities, ..FactsRecord::default() });
-
-    let refusal = "the agent on h2 does not know `every`";
-    for resources in [
-        "probe: [{name: p, path: /, every: 1s, hosts: [h1]}]",
-        "exec: [{name: 'true', lock: web}]",
-        "value: [{name: v, any: x, export: {lifetime: 3s}, hosts: [h1]}]",
-    ] {
-        deploy(&cluster, "", resources, &[]).exits(1).says(refusal);
-    }
-    cluster.write("site.yaml", "graph: g\nresources: {probe: [{name: p, path: /, every: 1s}]}\n");
-    cluster.deploy(&[]).exits(1).says(refusal);
-
-    let refusal = "the agent on h2 does not know `headers` of a probe";
-    let probe = "probe: [{name: p, url: 'http://127.0.0.1:1', headers: {Host: shop}}]";
-    deploy(&cluster, "", &probe.replace("p,", "p, hosts: [h1],"), &[]).exits(1).says(refusal);
-    cluster.write("site.yaml", &format!("graph: g\nresources: {{{probe}}}\n"));
-    cluster.deploy(&[]).exits(1).says(refusal);
-
-    assert!(cluster.stored()[0].is_empty());
-    deploy(&cluster, "", "probe: [{name: p, path: /}]", &[]).exits(0);
 }

@@ -39,7 +39,7 @@ fn name(host: &str) -> HostName {
     HostName::parse(host).expect("a host name")
 }
 
-pub(crate) fn store_facts(cluster: &Cluster, host: &str, record: &FactsRecord) {
+fn store_facts(cluster: &Cluster, host: &str, record: &FactsRecord) {
     let entry = (facts::key(&name(host)), record.encode());
     cluster.with_store(|store| async move { put(&store, vec![entry]).await });
 }
@@ -121,52 +121,6 @@ fn graph_of_each_host_equals_the_plan() {
             assert_eq!(happened, plan, "{host}\n{text}");
         }
     }
-}
-
-#[test]
-#[ignore = "needs etcd"]
-fn site_is_not_stored_for_an_older_agent() {
-    let mut cluster = Cluster::new();
-    cluster.kill("h3");
-    store_facts(&cluster, "h3", &FactsRecord { language: 1, ..FactsRecord::default() });
-    site(&cluster, "groups: {new: [h1, h2]}\nresources: {file: [{name: 'HOME/f', content: x}]}\n");
-    let (said, written) = cluster.written_during(|| cluster.deploy(&[]));
-    said.exits(1).says("the agent on h3 does not know language 2");
-    assert_eq!(written, [""; 0]);
-    cluster.deploy(&["--on", "group:nwe"]).exits(1).says("write group:new");
-    cluster.deploy(&["--on", "group:new"]).exits(0);
-    assert_eq!(HOSTS.map(|host| cluster.file(host, "f").is_some()), [true, true, false]);
-}
-
-#[test]
-#[ignore = "needs etcd"]
-fn deploy_names_the_hosts_too_old_for_a_sealed_value() {
-    let mut cluster = Cluster::new();
-    cluster.kill("h3");
-    store_facts(&cluster, "h3", &FactsRecord { language: 3, ..FactsRecord::default() });
-    let deploy = |from: &str, to: &str| {
-        let value = format!("name: pw, hosts: [{from}], any: a, export: {{to: {to}, seal: [any]}}");
-        site(&cluster, &format!("resources: {{value: [{{{value}}}]}}"));
-        cluster.deploy(&["--wait", "0"])
-    };
-    let recipient = "value[pw]: the agent on h3 is too old for a sealed `value`";
-    deploy("h1", "[h2, h3]").exits(1).says(recipient);
-    deploy("h3", "[h2]").exits(1).says("the agent on h3 does not know a `value` that is sealed");
-    deploy("h1", "[h2]").says("deploy 1  stored");
-}
-
-#[test]
-#[ignore = "needs etcd"]
-fn agent_of_language_2_gets_only_sites_of_that_language() {
-    let mut cluster = Cluster::new();
-    cluster.kill("h3");
-    store_facts(&cluster, "h3", &FactsRecord { language: 2, ..FactsRecord::default() });
-    write(&cluster, "site.yaml", "language: 3\ngraph: site\nresources: {noop: [{name: a}]}\n");
-    let (output, written) = cluster.written_during(|| cluster.deploy(&[]));
-    output.exits(1).says("the agent on h3 does not know language 3");
-    assert_eq!(written, [""; 0]);
-    site(&cluster, "resources: {noop: [{name: a}]}\n");
-    cluster.deploy(&["--wait", "0"]).says("deploy 1  stored");
 }
 
 #[test]
@@ -329,7 +283,7 @@ fn facts_never_make_a_host_a_reader() {
     let mut cluster = with_secret(&age);
     cluster.kill("h3");
     let facts = Facts::from_json(&serde_json::json!({"os": "web", "ip": "10.0.0.1"}));
-    store_facts(&cluster, "h3", &FactsRecord { language: 2, facts, ..FactsRecord::default() });
+    store_facts(&cluster, "h3", &FactsRecord { language: 2, facts });
     site(&cluster, &secret_site("two"));
     cluster.deploy(&[&age.flag(), "--wait", "0"]).says("deploy 2  stored");
     let data =

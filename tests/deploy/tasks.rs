@@ -2,9 +2,6 @@
 
 use std::fs;
 
-use quorate::facts::{Ability, FactsRecord};
-
-use crate::deploy::sites::store_facts;
 use crate::deploy::undoing::{deploy, pair};
 
 #[test]
@@ -26,23 +23,4 @@ fn assertion_stops_a_deploy_and_a_probe_stops_its_steps() {
     }
     deploy(&cluster, "", &gated, &["--steps", "1,all", "--again"]).exits(0);
     assert!(cluster.path("h2", "new").exists());
-}
-
-#[test]
-#[ignore = "needs etcd"]
-fn deploy_names_an_agent_that_lacks_a_form() {
-    let mut cluster = pair();
-    cluster.stop("h2");
-    let abilities = [Ability::Undo].into();
-    store_facts(&cluster, "h2", &FactsRecord { language: 3, abilities, ..FactsRecord::default() });
-
-    for (keys, resources) in [
-        ("assert: [{that: 1 < 2}]", ""),
-        ("", "probe: [{name: up, path: 'HOME'}]"),
-        ("", "line: [{name: 'HOME/f', regexp: a, content: a}]"),
-        ("vars: {rights: u=rw}", "file: [{name: 'HOME/f', content: a, mode: '{{ vars.rights }}'}]"),
-    ] {
-        deploy(&cluster, keys, resources, &[]).exits(1).says("the agent on h2 does not know");
-    }
-    deploy(&cluster, "", "line: [{name: 'HOME/f', content: a}]", &[]).exits(0);
 }

@@ -2,11 +2,10 @@
 
 use std::fs;
 
-use quorate::facts::FactsRecord;
 use support::{Said, StatusExt, quorate, tree, wait_for};
 
 use crate::deploy::cluster::Cluster;
-use crate::deploy::sites::{site, store_facts};
+use crate::deploy::sites::site;
 
 pub(crate) fn pair() -> Cluster {
     let mut cluster = Cluster::of(&["h1", "h2"]);
@@ -214,19 +213,6 @@ fn restart_without_the_store_undoes_an_untried_first_deploy() {
     cluster.kill("h2");
     cluster.start(&["h2"]);
     wait_for("the undo", || cluster.file("h2", "wall").is_none().then_some(()));
-}
-
-#[test]
-#[ignore = "needs etcd"]
-fn new_keys_are_not_stored_for_an_older_agent() {
-    let mut cluster = pair();
-    cluster.kill("h2");
-    store_facts(&cluster, "h2", &FactsRecord { language: 2, ..FactsRecord::default() });
-    let error = "the agent on h2 does not know `validate`";
-    deploy(&cluster, "rollback: undo", "", &[]).exits(1).says(error);
-    cluster.write("site.yaml", "graph: g\nresources: {exec: [{name: 'true', undocmd: 'true'}]}");
-    cluster.deploy(&[]).exits(1).says(error);
-    assert_eq!(cluster.stored()[0], [0; 0]);
 }
 
 #[test]

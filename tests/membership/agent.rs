@@ -352,7 +352,6 @@ impl World {
             version: String::new(),
             etcd: None,
             key: String::new(),
-            optional_digests: true,
             lacks_restore_tool: false,
             members_only: false,
             trust: None,

@@ -39,7 +39,7 @@ impl Host<'_> {
             "" => ConvergenceRecord::without_digest(0, converged),
             digest => ConvergenceRecord::new(0, digest, converged),
         };
-        record.collects = Some(reports.topics.clone());
+        record.collects = reports.topics.clone();
         for (request, _) in reports.requests.up_to(i64::MAX) {
             record.acks.push(Ack { request, done: converged, failures, ..Ack::default() });
         }

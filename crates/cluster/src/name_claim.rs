@@ -64,7 +64,6 @@ mod tests {
             version: "0".into(),
             etcd: None,
             key: String::new(),
-            optional_digests: true,
             lacks_restore_tool: false,
             members_only: false,
             trust: None,

@@ -11,6 +11,7 @@ pub mod deploy;
 pub mod desired;
 pub mod exchange;
 pub mod gate;
+pub mod generation;
 pub mod jobs;
 pub mod locks;
 pub mod questions;

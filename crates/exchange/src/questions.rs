@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use crate::jobs::{JobId, SealedJob};
 use quorate_base::events::Selection;
-use quorate_base::ident::{HostName, Lenient, encode_segment};
+use quorate_base::ident::{HostName, encode_segment};
 use quorate_base::seal::{PrivateKey, PublicKey};
 use quorate_base::store::PREFIX;
 
@@ -261,7 +261,8 @@ pub struct Question {
     pub seconds: u64,
     /// A [`Query`]. It stays JSON here, so that an agent can say that it does not know the query.
     pub query: Value,
-    /// The asker reads the reports of all hosts itself, so a status need not repeat them.
+    /// The asker reads the reports of all hosts itself, so a status need not repeat them. Only an
+    /// agent of generation 1 looks at this.
     #[serde(default)]
     pub reads_reports: bool,
     /// The signature of a deployer under `key`.
@@ -280,7 +281,7 @@ impl Question {
     }
 }
 
-/// Whether an agent answers questions. An agent that does not say is too old.
+/// Whether an agent answers questions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Willingness {
@@ -289,9 +290,6 @@ pub enum Willingness {
     /// It runs its own graph file, without the flag that allows questions.
     No,
 }
-
-/// What a host has said about its [`Willingness`].
-pub type Answers = Option<Lenient<Willingness>>;
 
 /// The prefix of all questions.
 pub fn prefix() -> String {

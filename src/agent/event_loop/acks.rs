@@ -42,9 +42,8 @@ struct Progress {
 impl Agent {
     /// Adds to the report what the host collects, and how far it has got with each request.
     pub(super) fn acknowledge(&mut self, record: &mut ConvergenceRecord) {
-        let topics = record.collects.insert(BTreeSet::new());
         if let Some(interest) = &*self.exchange.tasks.follower.interest.borrow() {
-            topics.extend(interest.slots().iter().map(ToString::to_string));
+            record.collects.extend(interest.slots().iter().map(ToString::to_string));
             if self.desired.planner().is_waiting() {
                 record.rule_wait = interest.longest_wait().map(|wait| wait.as_secs() + 1);
             }

@@ -89,7 +89,7 @@ impl Agent {
             ConvergenceRecord::new(generation, digest, self.has_settled())
         };
         let answers = if self.settings.answers() { Willingness::Yes } else { Willingness::No };
-        record.answers = Some(answers.into());
+        record.answers = answers.into();
         self.acknowledge(&mut record);
         record.turns = turns;
         self.describe_for_view(&mut record);

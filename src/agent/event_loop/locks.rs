@@ -6,10 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::Agent;
 use crate::agent::locks::LockClient;
-use crate::agent::stored_exports::StoredExports;
 use quorate_base::state_file::{self, Survives};
 use quorate_base::store::LeaseId;
-use quorate_exchange::exchange::Address;
 use quorate_host::services::{HostSurroundings as _, LockEvent, LockRequest};
 
 /// Exists while the host uses locks. An agent that starts with a graph without locks would
@@ -27,7 +25,6 @@ struct Saved {
 pub(super) struct Locks {
     /// `None` while the host has nothing to do with locks, so that it causes no traffic.
     client: Option<LockClient>,
-    pub(super) stored_exports: StoredExports,
     /// The running deploy, or the one that a cut-off host is still rolling back.
     pub(super) deploy: u64,
     saved: Option<Saved>,
@@ -40,13 +37,10 @@ impl Locks {
         Locks { saved, deploy: saved.map_or(0, |saved| saved.deploy), ..Locks::default() }
     }
 
-    /// `None` stands for news about the stored exports. Cancel-safe.
-    pub(super) async fn next(&mut self, lease: Option<LeaseId>) -> Option<LockEvent> {
+    /// Cancel-safe.
+    pub(super) async fn next(&mut self, lease: Option<LeaseId>) -> LockEvent {
         match &mut self.client {
-            Some(client) => tokio::select! {
-                event = client.next(lease) => Some(event),
-                () = self.stored_exports.changed() => None,
-            },
+            Some(client) => client.next(lease).await,
             None => std::future::pending().await,
         }
     }
@@ -68,12 +62,9 @@ impl Agent {
         }
     }
 
-    /// Follows what the host needs while it competes for a lock, or is cut off.
-    pub(super) fn follow_contest(&mut self) {
+    /// Keeps [`Locks::deploy`] up to date.
+    pub(super) fn note_deploy_for_locks(&mut self) {
         let services = &self.executor.services;
-        let topics = services.contested_exports().iter().map(Address::slot).collect();
-        self.locks.stored_exports.follow(&self.store, topics);
-
         let is_back = || self.has_settled() && services.held.changes().is_empty();
         let around = self.surroundings();
         if self.executor.running.generation > 0 && (!around.is_cut_off() || is_back()) {

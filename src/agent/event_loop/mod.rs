@@ -121,7 +121,7 @@ enum LoopEvent {
     Answers,
     Cluster,
     Collectors,
-    Locks(Option<LockEvent>),
+    Locks(LockEvent),
     OnlineHosts(FollowEvent),
     Request(Request),
     Control(Control),
@@ -278,9 +278,8 @@ impl Agent {
             // the loop checks for convergence after every event.
             LoopEvent::Cluster
             | LoopEvent::Collectors
-            | LoopEvent::Locks(None)
             | LoopEvent::Deploy(DeployEvent::Saved | DeployEvent::RolledBack(_)) => {}
-            LoopEvent::Locks(Some(event)) => self.executor.services.take_lock_event(event),
+            LoopEvent::Locks(event) => self.executor.services.take_lock_event(event),
             LoopEvent::OnlineHosts(event) => {
                 self.online_hosts.observe(event, self.executor.now().0)
             }

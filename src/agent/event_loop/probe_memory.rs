@@ -15,8 +15,6 @@ const VERSION: u32 = 1;
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ProbeMemory {
     failed: BTreeSet<String>,
-    /// Always empty. Version 0.7.0 needs the key.
-    new: BTreeSet<String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -36,8 +34,7 @@ impl Agent {
     }
 
     pub(super) async fn save_probes(&mut self) {
-        let probes =
-            ProbeMemory { failed: self.executor.failed_probes().clone(), new: BTreeSet::new() };
+        let probes = ProbeMemory { failed: self.executor.failed_probes().clone() };
         if probes == self.saved_probes || self.settings.noop {
             return;
         }

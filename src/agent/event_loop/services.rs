@@ -105,7 +105,7 @@ impl Agent {
                 self.carry_out(effect).await;
             }
         }
-        self.follow_contest();
+        self.note_deploy_for_locks();
 
         let services = &self.executor.services;
         let Draining { drain, reboot, maintenance, shutdown, .. } = &self.draining;

@@ -356,19 +356,17 @@ impl RunningAgent {
         let files = watching.watches.file_watcher();
         let facts =
             crate::agent::facts::start(store.clone(), host.clone(), noop, granted.clone(), files);
+        let needs_digest =
+            if settings.cluster.is_some() { is_voter } else { watch::channel(true).1 };
         let tasks = exchange::start(
             store.clone(),
             host.clone(),
             state_dir.clone(),
             noop,
             granted.clone(),
-            membership.name_claim(&settings),
+            exchange::ClusterInputs { name_claim: membership.name_claim(&settings), needs_digest },
             trust,
         );
-        if settings.cluster.is_some() {
-            let needs_digest = tasks.follower.needs_digest.clone();
-            exchange::digests::start(store.clone(), is_voter, noop, needs_digest);
-        }
         log_start(&settings, &state_dir);
         let accepted = tasks.follower.accept.subscribe();
         let pause = Pausing::recall(&state_dir);

@@ -1,7 +1,5 @@
 //! Answers the questions that the services ask about this host.
 
-use std::collections::BTreeSet;
-
 use super::Agent;
 use super::locks::Locks;
 use crate::agent::deploys::DeployFollower;
@@ -77,9 +75,5 @@ impl HostSurroundings for AgentSurroundings<'_> {
 
     fn is_decommissioned(&self, host: &HostName) -> bool {
         self.desired.inputs().site.is_decommissioned(host)
-    }
-
-    fn stored_exports(&self) -> Option<&BTreeSet<Address>> {
-        self.locks.stored_exports.addresses()
     }
 }

@@ -33,7 +33,6 @@ use quorate_template::matching::ThisHost;
 
 pub(super) mod body_fetcher;
 pub(crate) mod convergence;
-pub(super) mod digests;
 mod follower;
 pub(crate) mod forbidden;
 mod here;
@@ -172,8 +171,17 @@ pub struct FollowerSettings {
     pub interest: watch::Sender<Option<Interest>>,
     /// Counts how often an operator has run `quorate collect accept --store`.
     pub accept: watch::Sender<u64>,
-    /// Whether to follow all hosts even without a collect rule. At first, it is true.
-    pub needs_digest: watch::Sender<bool>,
+}
+
+/// What the tasks learn from the host's place in its cluster.
+#[derive(Debug)]
+pub struct ClusterInputs {
+    /// Set while the cluster reserves the host name for this agent. The tasks may then replace the
+    /// presence record of an earlier agent with the same name.
+    pub name_claim: watch::Receiver<Option<NameClaim>>,
+    /// Whether to follow all hosts even without a collect rule. That costs an event for each change
+    /// of any host, so only a host that has all records anyway does it.
+    pub needs_digest: watch::Receiver<bool>,
 }
 
 /// The tasks that publish and follow exports. They stop when this value is dropped.
@@ -214,24 +222,21 @@ pub struct ExchangeTasks {
 /// which etcd authentication was enabled. Before that revision, any client could have forged this
 /// host's data in the store. So the tasks rewrite this host's data if it is older than that
 /// revision.
-///
-/// `name_claim` is set while the cluster reserves the host name for this agent. The tasks may then
-/// replace the presence record of an earlier agent with the same name.
 pub fn start(
     store: Arc<dyn Store>,
     host: HostName,
     state_dir: PathBuf,
     noop: bool,
     granted: watch::Receiver<Arc<Site>>,
-    name_claim: watch::Receiver<Option<NameClaim>>,
+    cluster: ClusterInputs,
     trust: Trust,
 ) -> ExchangeTasks {
+    let ClusterInputs { name_claim, needs_digest } = cluster;
     let cancel = CancellationToken::new();
     let withdraw = Arc::new(AtomicBool::new(false));
     let (publish, wanted) = watch::channel(None);
     let (interest, interests) = watch::channel(None);
     let (accept, accepted) = watch::channel(0);
-    let (needs_digest, digest_needed) = watch::channel(true);
     let (views, exports) = watch::channel(ExportsView::default());
     let (view, published) = watch::channel(PublishView::default());
     let (own_views, own) = watch::channel(OwnRecords::default());
@@ -247,7 +252,7 @@ pub fn start(
             views,
             own: own_views,
             accepted,
-            needs_digest: digest_needed,
+            needs_digest,
             trust,
             granted: granted.clone(),
         };
@@ -282,7 +287,7 @@ pub fn start(
     };
     let mut tasks = vec![task::spawn(following), task::spawn(publishing)];
     tasks.push(task::spawn(shown));
-    let follower = FollowerSettings { interest, accept, needs_digest };
+    let follower = FollowerSettings { interest, accept };
     ExchangeTasks {
         publish,
         follower,

@@ -524,7 +524,7 @@ impl Publisher {
             None => {}
         }
         let (key, value) = (keys::convergence(&self.host), record.encode());
-        let follows = record.deploy.as_ref().is_some_and(|deploy| deploy.follows);
+        let follows = record.deploy.follows;
         let txn = Txn {
             when: vec![Compare::Revision(keys::presence(&self.host), revision)],
             // If the host gets its graph from `quorate deploy`, write the record without a lease.

@@ -162,11 +162,17 @@ fn interest(name: &str, kinds: &[&str]) -> Interest {
 struct Site {
     store: Arc<Switched>,
     folder: tempfile::TempDir,
+    /// For all hosts.
+    needs_digest: watch::Sender<bool>,
 }
 
 impl Site {
     fn new() -> Self {
-        Site { store: Arc::default(), folder: tempfile::tempdir().unwrap() }
+        Site {
+            store: Arc::default(),
+            folder: tempfile::tempdir().unwrap(),
+            needs_digest: watch::Sender::new(true),
+        }
     }
 
     /// Waits until the convergence records satisfy the condition.
@@ -203,8 +209,11 @@ impl Site {
         let store: Arc<dyn Store> = self.store.clone();
         let trust = super::Trust::default();
         let granted = super::site::start(&store, None, &folder, &trust);
-        let exchange =
-            start(store, host(name), folder, noop, granted, watch::channel(claim).1, trust);
+        let cluster = super::ClusterInputs {
+            name_claim: watch::channel(claim).1,
+            needs_digest: self.needs_digest.subscribe(),
+        };
+        let exchange = start(store, host(name), folder, noop, granted, cluster, trust);
         exchange.follower.interest.send_replace(Some(interest(name, &["file"])));
         exchange
     }
@@ -946,7 +955,7 @@ async fn emptied_store_is_ignored_until_it_is_accepted() {
     let revision = two.exports.borrow().revision;
     two.stop(false).await;
     drop(one);
-    let emptied = Site { store: Arc::default(), folder: site.folder };
+    let emptied = Site { store: Arc::default(), ..site };
     let two = emptied.start("h2", &[]);
     let doubted = |view: &ExportsView| view.doubt.is_some();
     let mut seen = two.exports.clone();
@@ -1121,8 +1130,8 @@ async fn large_sealed_export_stays_while_a_key_is_missing() {
 
 /// Starts a host that exports one file, has no collect rule, and needs no digest.
 fn without_rules(site: &Site, name: &str) -> ExchangeTasks {
+    site.needs_digest.send_replace(false);
     let exchange = site.start(name, &[published("/a", name)]);
-    exchange.follower.needs_digest.send_replace(false);
     exchange.follower.interest.send_replace(Some(interest(name, &[])));
     exchange
 }

@@ -8,14 +8,13 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
-use quorate_base::facts::{self, Ability, Facts, FactsRecord, NEWEST_LANGUAGE};
+use quorate_base::facts::{self, Facts, FactsRecord, NEWEST_LANGUAGE};
 use quorate_base::ident::HostName;
 use quorate_base::store::follow::{FollowEvent, follow};
 use quorate_base::store::host_settings::{self, HostSettings};
 use quorate_base::store::retry::Backoff;
 use quorate_base::store::{Change, Compare, Entry, Op, Store, StoreError, Txn};
 use quorate_exchange::exchange::Site;
-use quorate_resources::kind;
 
 /// The least time between two attempts to write.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -53,14 +52,8 @@ pub(super) async fn run(
                 was_lost = is_lost;
             }
             () = sleep_until(not_before), if is_due && !is_decommissioned => {
-                let mut named_abilities = kind::named_abilities(kind::all());
-                named_abilities.extend(quorate_site::expand::named_abilities());
-                let record = FactsRecord {
-                    language: NEWEST_LANGUAGE,
-                    abilities: Ability::OWN.into(),
-                    named_abilities,
-                    facts: (**facts.borrow()).clone(),
-                };
+                let facts = Facts::clone(&facts.borrow());
+                let record = FactsRecord { language: NEWEST_LANGUAGE, facts };
                 let result = write(&*store, &host, record.encode()).await;
                 match &result {
                     Err(error @ StoreError::Refused(_)) if !has_warned => {

@@ -32,7 +32,7 @@ pub(super) async fn reboot(
         Ok(by) = cancelled => Err(End::cancelled(&by)),
         drained = drain(folder) => drained.map_err(End::Failed),
     };
-    // Without its pipe, the job counts as one that cannot be stopped. An older agent makes none.
+    // Without its pipe, the job counts as one that cannot be stopped.
     drop(fs::remove_file(folder.cancel_pipe()));
     let outcome = match drained {
         Ok(failed_drain) => shut_down(folder, failed_drain).await,

@@ -231,7 +231,7 @@ impl Remote {
             Query::Lines | Query::Drain(_) | Query::ServiceGaps { .. } => {
                 return Err("it takes this question only on its own host".to_owned());
             }
-            Query::Status if question.reads_reports => return self.answerer.own_status().await,
+            Query::Status => return self.answerer.own_status().await,
             Query::StartJob(job) => {
                 return Ok(json!(self.jobs.start(id, job).await.map_err(|why| why.to_string())?));
             }

@@ -174,7 +174,7 @@ impl SiteRequests {
             }
             let record = self.store.get(&keys::convergence(&host)).await?;
             let record = record.and_then(|entry| ConvergenceRecord::decode(&entry.value));
-            let reasons = record.and_then(|record| record.deploy).map(|deploy| deploy.reasons);
+            let reasons = record.map(|record| record.deploy.reasons);
             let reason = reasons.into_iter().flatten().find(|own| own.cause == cause);
             row.why = reason.map(|reason| reason.to_string());
         }

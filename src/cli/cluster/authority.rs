@@ -144,8 +144,7 @@ impl Change {
         while !view.waiting.is_empty() {
             if began.elapsed() > self.pace.timeout() {
                 let sentence = format!(
-                    "these hosts are not ready: {}; stop their agents, or upgrade them if they run \
-                     an older version; then run this command again",
+                    "these hosts are not ready: {}; stop their agents, and run this command again",
                     view.waiting.join(", ")
                 );
                 return Err(CommandError { code: EXIT_TIME, sentence });

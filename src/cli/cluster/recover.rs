@@ -9,7 +9,7 @@ use crate::cli::agents::Which;
 use crate::cli::flags::{self, Flag, Shared as _};
 use crate::cli::outcome::{CommandResult, Completed};
 use crate::fleet::connection::block_on;
-use crate::fleet::progress::{say, warn};
+use crate::fleet::progress::say;
 use crate::fleet::recipient::of_cluster;
 use crate::installation::{self, controls_systemd};
 use crate::protocol::EXIT_TIME;
@@ -155,20 +155,10 @@ pub(super) fn etcd_of_service() -> Option<PathBuf> {
 
 /// A stopped agent needs no rehearsal, because the restore itself works on a copy.
 fn rehearse_in_agent(folder: &Path, file: &Path) -> Result<(), CommandError> {
-    let is_unknown_request = |error: &std::io::Error| {
-        let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
-        cause.is_some_and(serde_json::Error::is_data)
-    };
     say("snapshot", "rehearsing the restore on a copy");
-    match socket::ask_cluster(folder, &Request::Rehearse { file: file.to_owned() }) {
-        Err(error) if is_unknown_request(&error) => {
-            warn("the running agent is too old for a rehearsal, and restores without one");
-        }
-        answer => {
-            of_cluster(answer.map_err(CommandError::of("ask the agent for a rehearsal"))?)?;
-            say("snapshot", "the rehearsal has succeeded; stopping the agent");
-        }
-    }
+    let answer = socket::ask_cluster(folder, &Request::Rehearse { file: file.to_owned() });
+    of_cluster(answer.map_err(CommandError::of("ask the agent for a rehearsal"))?)?;
+    say("snapshot", "the rehearsal has succeeded; stopping the agent");
     Ok(())
 }
 

@@ -34,7 +34,7 @@ use crate::fleet::connection::Connected;
 use crate::fleet::connection::block_on;
 use crate::fleet::deploy::check::{Checked, host_named};
 use crate::fleet::deploy::source::{self, Source};
-use crate::fleet::deploy::{NOTHING_DEPLOYED, failed, until_interrupted};
+use crate::fleet::deploy::{NOTHING_DEPLOYED, failed, names, until_interrupted};
 use crate::fleet::known::{Known, read_deploys};
 use crate::fleet::select::patterns;
 use crate::stderr::tell;
@@ -42,7 +42,7 @@ use quorate_base::diag::nearest;
 use quorate_base::ident::{HostName, counted};
 use quorate_exchange::deploy::progress::{HostState, KnownHost};
 use quorate_exchange::deploy::rollout::{self, RolloutSettings};
-use quorate_exchange::deploy::{Deploys, Directory, Step};
+use quorate_exchange::deploy::{DeployRecord, Deploys, Directory, Step};
 
 const DEFAULT_WAIT: Duration = Duration::from_mins(1);
 
@@ -84,7 +84,7 @@ Some keys of the JSON output:
                       or `undoes`
   collectors[].state: `failed`, `busy` or `held` if a collecting host makes the
                       step fail; otherwise `applied`, `held-as-expected`,
-                      `failed-before`, `offline`, `paused` or `too-old`";
+                      `failed-before`, `offline` or `paused`";
 
 const EXIT_CODES: &str = "\
 Exit codes:
@@ -130,7 +130,7 @@ Values of `state`:
   kept:      the host runs a deploy that is no longer in the store
   silent:    the host has not reported its state yet
   own-file:  the host runs its own graph file
-  too-old:   the host needs a newer version of quorate
+  too-old:   the host keeps its deploy until `quorate host upgrade`
 
 Exit codes:
   0    success
@@ -425,10 +425,38 @@ fn chosen(
         Some(&source.directory),
         known,
     )?;
-    if on.is_empty() || on.iter().any(means_all) {
-        return Ok(None);
+    let is_for_all = on.is_empty() || on.iter().any(means_all);
+    let on = if is_for_all { None } else { Some(patterns) };
+    refuse_old_agents(on.as_deref(), &hosts, known)?;
+    Ok(on)
+}
+
+/// Fails if the patterns `on` select an online host whose agent is of an earlier generation.
+fn refuse_old_agents(
+    on: Option<&[String]>,
+    hosts: &[HostName],
+    known: &Known,
+) -> Result<(), CommandError> {
+    let targets = DeployRecord { on: on.map(<[_]>::to_vec), ..DeployRecord::new("", 0, 0, "", 0) };
+    let behind = hosts.iter().filter(|host| known.hosts[*host].is_behind() && targets.is_for(host));
+    let (online, offline): (Vec<HostName>, Vec<HostName>) =
+        behind.cloned().partition(|host| known.hosts[host].online);
+
+    if !online.is_empty() {
+        return Err(failed(format!(
+            "the agent on {} is too old for a deploy from this version; run `quorate host upgrade` \
+             first, or select other hosts with --on",
+            names(&online)
+        )));
     }
-    Ok(Some(patterns))
+    if !offline.is_empty() {
+        tell(format_args!(
+            "warning: the agent on {} is offline and too old; when it returns, it keeps its deploy \
+             until you run `quorate host upgrade`\n",
+            names(&offline)
+        ));
+    }
+    Ok(())
 }
 
 /// Reads the files to deploy, and tells the user which ones are left out.

@@ -62,11 +62,6 @@ pub(super) fn print(progress: RolloutProgress, checked: &Checked, output: &Outpu
         RolloutProgress::NoDeployLeft => {
             tell("warning: no deploy is left, so the hosts manage nothing until the next deploy\n");
         }
-        RolloutProgress::TooOldToWait(hosts) => tell(format_args!(
-            "warning: the agent on {} is too old to wait for its step, and goes back at once; see \
-             `quorate host upgrade`\n",
-            names(&hosts)
-        )),
         RolloutProgress::TurningBack(harms) => {
             tell(consent::change_lines(&harms, palette) + &forecast::lines(checked));
         }

@@ -179,9 +179,7 @@ fn get(
         name: Some(name.to_owned()),
         in_full: true,
     };
-    let mut found = request_listing(connection, &request)?;
-    // Filter by name here too, because an older agent ignores the name in the request.
-    found.rows.retain(|row| row.name == name);
+    let found = request_listing(connection, &request)?;
     if found.rows.is_empty() {
         let of = from.map(|from| format!(" by {from}")).unwrap_or_default();
         let next = "list all exports with `quorate exports list`";

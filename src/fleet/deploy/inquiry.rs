@@ -42,7 +42,7 @@ pub(crate) async fn unfulfilled_rules(
     let known = Known::read(&*connected.store).await?;
     let mut troubled = BTreeMap::new();
     for (name, host) in &known.hosts {
-        let report = host.record.as_ref().and_then(|record| record.deploy.as_ref());
+        let report = host.status();
         // A report names only the most important problem, so any of them may hide a rule.
         if let Some(report) = report.filter(|report| host.online && report.problem.is_some()) {
             troubled.insert(name.clone(), report.reasons.clone());

@@ -22,7 +22,6 @@ use quorate_base::ident::{HostName, shown};
 use quorate_base::spec::{FullRule, HostSelector};
 use quorate_exchange::exchange::{Export, Site};
 use quorate_resources::graph::Program;
-use quorate_resources::kind::Ability;
 use quorate_resources::kind::puppet::PUPPET;
 use quorate_site::expand::{Host, Memo, Source};
 use quorate_template::matching::{ThisHost, is_among};
@@ -57,8 +56,7 @@ struct NearMiss {
 
 /// Whether the rules and exports of a site can be known without running it.
 pub(crate) fn is_predictable(source: &Source) -> bool {
-    let abilities = source.needs().abilities;
-    !abilities.contains(&Ability::Mcl) && !abilities.contains(&Ability::Puppet)
+    !source.uses_mcl() && !source.uses_puppet()
 }
 
 /// Checks a site that all hosts run. Without `hosts`, it is checked for invented ones.

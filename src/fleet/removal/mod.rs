@@ -19,7 +19,6 @@ use super::recipient::Recipient;
 use super::roll::link::Link;
 use super::roll::turn::Turn;
 use super::ssh::{Destination, Input, Package, Server, Session};
-use quorate_base::facts::Ability;
 use quorate_base::ident::{HostName, counted};
 use quorate_base::store::Store;
 use quorate_cluster::leader::eligible::LABEL as VOTE;
@@ -140,7 +139,7 @@ impl Removal {
             }
             Some(retired) if !retired.follows() => Some("it runs its own graph file".into()),
             Some(_) => None,
-            None => known.obstacle_to(Ability::Removal, host),
+            None => known.job_obstacle(host),
         };
 
         let history = store.range(&keys::histories()).await.map_err(silent)?.entries;

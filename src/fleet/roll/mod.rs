@@ -24,11 +24,10 @@ use self::wait::{Look, until_open};
 use super::CommandError;
 use super::ask::{self, Answers, NoAnswer, plain};
 use super::known::{Known, silent};
-use super::progress::{Waiting, say, warn};
+use super::progress::{Waiting, say};
 use super::summary::converged;
 use crate::fleet::roll::gate::{Gate, Next, View};
 use crate::protocol::status::Status;
-use quorate_base::facts::Ability;
 use quorate_base::ident::{HostName, counted, listed};
 use quorate_base::seal::PublicKey;
 use quorate_cluster::report::Report;
@@ -193,11 +192,6 @@ impl Roll<'_> {
     async fn admit(&mut self) -> Result<BTreeMap<HostName, PublicKey>, CommandError> {
         let known = Known::read(&*self.link.store).await?;
         let published = known.keys_of(&self.hosts(Stage::NotStarted), &self.link.store).await?;
-        let ability = match self.job.task {
-            Task::Etcd(_) => Ability::Removal,
-            _ if self.job.drain => Ability::Drain,
-            _ => Ability::Jobs,
-        };
         let pauses = self.obstructing_pauses(&known).await;
         let mut keys = BTreeMap::new();
         let mut unavailable = Vec::new();
@@ -208,7 +202,7 @@ impl Roll<'_> {
                 continue;
             }
             match (
-                known.obstacle_to(ability, host).or_else(pause),
+                self.obstacle(&known, host).or_else(pause),
                 published.get(host, known.auth_since),
             ) {
                 (None, Some(key)) => keys.extend([(host.clone(), *key)]),
@@ -229,6 +223,17 @@ impl Roll<'_> {
         Ok(keys)
     }
 
+    /// Why a host cannot take this job, apart from a pause.
+    fn obstacle(&self, known: &Known, host: &HostName) -> Option<String> {
+        if let Some(why) = known.job_obstacle(host) {
+            return Some(why);
+        }
+        if known.hosts[host].is_behind() && !self.job.task.is_upgrade() {
+            return Some("its agent is too old; run `quorate host upgrade` first".to_owned());
+        }
+        None
+    }
+
     /// The hosts whose pause keeps the job away, each with a sentence for the user.
     async fn obstructing_pauses(&self, known: &Known) -> BTreeMap<HostName, String> {
         let mut pauses = BTreeMap::new();
@@ -236,14 +241,9 @@ impl Roll<'_> {
             let Some(pause) = host.status().and_then(|status| status.paused.as_ref()) else {
                 continue;
             };
-            let is_command = matches!(self.job.task, Task::Command { .. });
-            let ability = if is_command { Ability::Force } else { Ability::Drain };
-            let why = match (&self.job.task, known.obstacle_to(ability, &name)) {
-                (_, None) if self.job.passes(pause) => continue,
-                (_, Some(why)) if self.job.passes(pause) => format!("{pause}, and {why}"),
-                (Task::Command { .. }, None) => {
-                    format!("{pause}; to run the command anyway, pass --force")
-                }
+            let why = match &self.job.task {
+                _ if self.job.passes(pause) => continue,
+                Task::Command { .. } => format!("{pause}; to run the command anyway, pass --force"),
                 _ => pause.to_string(),
             };
             pauses.insert(name, why);
@@ -290,9 +290,6 @@ impl Roll<'_> {
                 self.job.id,
                 plain(&other.to_string())
             )));
-        }
-        if tasks.is_empty() {
-            warn("the agents are too old to say whether this job was the same command");
         }
         Ok(())
     }

@@ -149,7 +149,7 @@ impl<'a> Cluster<'a> {
         // ignores the `where` of its rules, and may draw arrows for exports that it leaves out.
         let mut exporters = BTreeSet::new();
         for offer in &self.offers {
-            if record.collects.as_ref().is_some_and(|topics| topics.contains(&offer.topic))
+            if record.collects.contains(&offer.topic)
                 && offer.recipients.as_ref().is_some_and(|it| it.has(name, settings.labels()))
             {
                 exporters.insert(offer.from.to_string());

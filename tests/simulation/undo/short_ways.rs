@@ -182,7 +182,7 @@ fn outcome_of(reading: Reading, me: &ThisHost) -> (Outcome, Option<Arc<Program>>
     let host = expand::Host { me, facts: &Facts::default(), private: None };
     let expansion = source.for_host(host, &mut memo);
     report += &render(&expansion.findings);
-    report += &format!("{:?} {:?}", source.needs().abilities, source.paths());
+    report += &format!("{:?} {:?}", source.has_undo_keys(), source.paths());
 
     let compiled = expansion.program.as_ref().and_then(|program| compile(program, &[]).ok());
     let graph = compiled.map(|compiled| Arc::new(compiled.graph));

@@ -3,7 +3,7 @@
 //! [`Network`] chooses the addresses, and [`Machine`] interprets the files of the system.
 //! `agent::facts` reads the inputs for both.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use serde_json::{Value as Json, json};
@@ -13,16 +13,11 @@ use crate::ident::{HostName, decode_segment, encode_segment};
 use crate::spec::Value;
 use crate::store::PREFIX;
 
-mod abilities;
 mod machine;
 mod network;
 
-pub use abilities::{Ability, AbilityName, Lack, Needs};
 pub use machine::{Limits, Machine, OsRelease};
 pub use network::{Address, DefaultRoute, Interface, Network};
-
-/// The fact with the release's name. Only an agent with [`Ability::Tasks`] has it.
-pub const CODENAME: &str = "os_codename";
 
 /// The names of all facts.
 pub const NAMES: [&str; 11] = [
@@ -31,7 +26,7 @@ pub const NAMES: [&str; 11] = [
     "addresses",
     "os",
     "os_version",
-    CODENAME,
+    "os_codename",
     "os_like",
     "arch",
     "kernel",
@@ -44,6 +39,11 @@ pub const NEWEST_LANGUAGE: u32 = 3;
 
 /// The format version of a [`FactsRecord`].
 const VERSION: u64 = 1;
+/// A command of generation 1 refuses a rollback or an upgrade unless the record lists these. Delete
+/// the list with generation 3, and never add to it.
+const FEATURES_OF_GENERATION_1: &str = "undo,jobs,puppet,mcl,removal,defaults,secret-values,\
+    consent,tasks,block,health,force,drain,units,confirm,headers,spellings,single-items,file.once,\
+    probe.cmd,secrets: MAP,template: {{ NAME }},user.once";
 /// The size limit of an encoded [`FactsRecord`].
 const RECORD_MAX: usize = 4096;
 /// The size limit of the facts as JSON. The rest is for the other keys of the record.
@@ -66,7 +66,7 @@ impl Facts {
             "ip6": network.ip6(),
             "os": os.as_ref().map(|os| &os.id),
             "os_version": os.as_ref().map(|os| &os.version),
-            CODENAME: os.as_ref().map(|os| &os.codename),
+            "os_codename": os.as_ref().map(|os| &os.codename),
             "os_like": os.as_ref().map(|os| &os.like),
             "arch": arch,
             "kernel": kernel,
@@ -142,11 +142,6 @@ fn is_plain(text: &str) -> bool {
 pub struct FactsRecord {
     /// The newest language that the agent knows.
     pub language: u32,
-    /// What the agent can do besides.
-    pub abilities: BTreeSet<Ability>,
-    /// The other entries of the same stored list: the abilities that kinds name themselves, and
-    /// those that this program does not know.
-    pub named_abilities: BTreeSet<String>,
     /// The facts of its host.
     pub facts: Facts,
 }
@@ -155,13 +150,10 @@ impl FactsRecord {
     /// Encodes the record. Equal records give equal bytes.
     pub fn encode(&self) -> Vec<u8> {
         let facts = self.facts.to_json();
-        let mut json = json!({"facts": facts, "language": self.language, "v": VERSION});
-        let fixed = self.abilities.iter().flat_map(serde_json::to_value);
-        let named = self.named_abilities.iter().map(|name| json!(name));
-        let abilities: Vec<Json> = fixed.chain(named).collect();
-        if !abilities.is_empty() {
-            json["abilities"] = abilities.into();
-        }
+        let abilities = Vec::from_iter(FEATURES_OF_GENERATION_1.split(','));
+        let json = json!({
+            "abilities": abilities, "facts": facts, "language": self.language, "v": VERSION,
+        });
         json.to_string().into_bytes()
     }
 
@@ -173,22 +165,7 @@ impl FactsRecord {
         let json = serde_json::from_slice(bytes).ok().filter(|json: &Json| json["v"] == VERSION)?;
         let language = json["language"].as_u64()?.try_into().ok()?;
         let facts = Facts::from_json(&json["facts"]);
-
-        let mut record = FactsRecord { language, facts, ..FactsRecord::default() };
-        for entry in json["abilities"].as_array().into_iter().flatten() {
-            match serde::Deserialize::deserialize(entry) {
-                Ok(ability) => _ = record.abilities.insert(ability),
-                Err(_) => record.named_abilities.extend(entry.as_str().map(str::to_owned)),
-            }
-        }
-        Some(record)
-    }
-
-    fn has(&self, ability: Ability) -> bool {
-        match ability {
-            Ability::Named(AbilityName(name)) => self.named_abilities.contains(name),
-            _ => self.abilities.contains(&ability),
-        }
+        Some(FactsRecord { language, facts })
     }
 }
 
@@ -219,9 +196,9 @@ mod tests {
     );
 
     #[test]
-    fn stored_sample_is_read_and_written_the_same() {
+    fn stored_sample_is_read_whole() {
         let record = FactsRecord::decode(SAMPLE.as_bytes()).unwrap();
-        assert_eq!(String::from_utf8(record.encode()).unwrap(), SAMPLE);
+        assert_eq!(record.facts.to_json(), SAMPLE.parse::<Json>().unwrap()["facts"]);
         let values = record.facts.values();
         assert_eq!((record.language, values.len()), (2, 10));
         assert_eq!(values["cpus"], Value::Int(8));
@@ -255,17 +232,12 @@ mod tests {
         let text = "\"".repeat(TEXT_MAX);
         let addresses: BTreeMap<_, _> = (0..900).map(|n| (format!("\"{n}"), "::1")).collect();
         let facts = Facts::from_json(&json!({
-            "os": text, "os_version": text, "arch": text, "kernel": text, CODENAME: text,
+            "os": text, "os_version": text, "arch": text, "kernel": text, "os_codename": text,
             "os_like": vec![&text; 99], "cpus": i64::MAX, "memory_mb": i64::MAX,
             "ip": "255.255.255.255", "ip6": "ffff:ffff:ffff:ffff:ffff:ffff:255.255.255.255",
             "addresses": addresses,
         }));
-        let record = FactsRecord {
-            language: u32::MAX,
-            abilities: Ability::OWN.into(),
-            facts,
-            ..Default::default()
-        };
+        let record = FactsRecord { language: u32::MAX, facts };
         assert_eq!(FactsRecord::decode(&record.encode()), Some(record));
     }
 

@@ -281,7 +281,7 @@ mod tests {
         let addresses = &facts.to_json()["addresses"];
         assert_eq!(addresses["eth0"], "10.0.0.7");
         assert_eq!(addresses["br599"], "2001:db8:599::1");
-        let record = FactsRecord { language: 2, facts, ..FactsRecord::default() };
+        let record = FactsRecord { language: 2, facts };
         assert_eq!(FactsRecord::decode(&record.encode()), Some(record));
     }
 }

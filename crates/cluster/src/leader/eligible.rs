@@ -65,8 +65,6 @@ pub enum Excluded {
     ByLabel,
     /// Other hosts have the label `quorate/vote=yes`, and this host does not.
     NotChosen,
-    /// The host's agent is too old to support member certificates.
-    Older,
 }
 
 impl Excluded {
@@ -75,10 +73,6 @@ impl Excluded {
         match self {
             Excluded::Decommissioned => "was removed from the cluster",
             Excluded::ByLabel => "is not allowed to vote: it has the label quorate/vote=no",
-            Excluded::Older => {
-                "cannot become a member: its version of quorate is too old for this cluster; \
-                 upgrade quorate on that host"
-            }
             Excluded::NotChosen => {
                 "is not allowed to vote: it lacks the required label quorate/vote=yes"
             }

@@ -282,9 +282,6 @@ pub struct HostRecord {
     pub zone: Option<String>,
     /// The agent's version.
     pub version: String,
-    /// The agent accepts reports of convergence without a digest of the exports.
-    #[serde(default, skip_serializing_if = "is_false")]
-    pub optional_digests: bool,
     /// The version of the host's etcd program.
     pub etcd: Option<String>,
     /// The host has etcd, but no program that can restore a snapshot.

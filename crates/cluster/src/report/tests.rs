@@ -43,7 +43,6 @@ fn host_record(n: u64) -> HostRecord {
         etcd: Some("3.4.23".into()),
         key: String::new(),
         members_only: false,
-        optional_digests: true,
         lacks_restore_tool: false,
         trust: None,
         place: String::new(),

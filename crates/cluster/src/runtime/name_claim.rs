@@ -86,7 +86,6 @@ fn record(agent: &Context) -> HostRecord {
         peer: agent.addresses.peer.clone(),
         zone: agent.settings.zone.clone(),
         version: env!("CARGO_PKG_VERSION").into(),
-        optional_digests: true,
         etcd: agent.etcd.program.as_ref().map(|e| e.version.to_string()),
         lacks_restore_tool: agent.etcd.program.iter().any(|etcd| etcd.restore_tool().is_none()),
         key: agent.tls.key_digest().unwrap_or_default(),

@@ -48,7 +48,7 @@ pub fn is_affected(host: &KnownHost, forecast: Option<&Forecast>, exports: &[&Ex
             Some((topics, wanting)) if topics.contains(&topic) => {
                 is_reported != Some(false) && wanting.wants(export)
             }
-            _ => is_reported.unwrap_or(!host.follows() && !host.lacks_digest()),
+            _ => is_reported == Some(true),
         }
     })
 }
@@ -101,7 +101,6 @@ impl Outcome {
             Outcome::Applied => "applied",
             Outcome::Absent(Absence::Offline) => "offline",
             Outcome::Absent(Absence::Paused) => "paused",
-            Outcome::Absent(Absence::TooOld) => "too-old",
             Outcome::FailedBefore(_) => "failed-before",
             Outcome::HeldAsExpected => "held-as-expected",
             Outcome::Failed(_) => "failed",
@@ -123,7 +122,6 @@ impl Outcome {
             Outcome::Applied => return "applied the exports".to_owned(),
             Outcome::Absent(Absence::Offline) => "is offline".to_owned(),
             Outcome::Absent(Absence::Paused) => "is paused".to_owned(),
-            Outcome::Absent(Absence::TooOld) => "its agent is too old to confirm that".to_owned(),
             Outcome::FailedBefore(ack) => format!("was already failing: {}", failures(ack)),
             Outcome::HeldAsExpected => format!("holds some back, as expected; {STATUS}"),
             Outcome::Failed(ack) => failures(ack),
@@ -168,18 +166,10 @@ mod tests {
             (Ack { request: 6, ..ack("", 0) }, ack("", 0), "busy", true),
         ] {
             let mut record = ConvergenceRecord::new(1, "", true);
-            record.collects = Some(BTreeSet::new());
             record.acks.push(now);
             let host = KnownHost { online: true, record: Some(record) };
             let outcome = Outcome::of(&host, 7, &tolerated);
             assert_eq!((outcome.word(), outcome.fails_step()), (word, fails), "{host:?}");
         }
-    }
-
-    #[test]
-    fn report_of_an_older_agent_fails_no_step() {
-        let stored = br#"{"v":1,"generation":1,"exports":"e","converged":false}"#;
-        let host = KnownHost { online: true, record: ConvergenceRecord::decode(stored) };
-        assert_eq!(Outcome::of(&host, 7, &Ack::default()), Outcome::Absent(Absence::TooOld));
     }
 }

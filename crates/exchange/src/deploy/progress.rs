@@ -8,6 +8,7 @@ use super::record::DeployRecord;
 use crate::exchange::convergence::{
     ConvergenceRecord, DeployStatus, Problem, RejectedDeploy, WHY_MAX,
 };
+use crate::generation::GENERATION;
 use crate::turns::TurnReport;
 use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::{HostName, Lenient, counted, shown, shown_up_to};
@@ -31,8 +32,7 @@ impl KnownHost {
     /// Whether the host gets its graph file from deploys instead of using a local file. Also true
     /// for a host that has not reported yet.
     pub fn follows(&self) -> bool {
-        let deploy = self.record.as_ref().map(|record| record.deploy.as_ref());
-        deploy.is_none_or(|deploy| deploy.is_some_and(|deploy| deploy.follows))
+        self.status().is_none_or(|status| status.follows)
     }
 
     /// Whether the host is online and has reported that it gets its graph file from deploys.
@@ -40,9 +40,14 @@ impl KnownHost {
         self.online && self.record.is_some() && self.follows()
     }
 
+    /// Whether the agent that has last reported from this host is of an earlier generation.
+    pub fn is_behind(&self) -> bool {
+        self.record.as_ref().is_some_and(|record| record.agent_generation < GENERATION)
+    }
+
     /// The deploy that the host has rejected.
     pub fn rejects(&self) -> Option<u64> {
-        Some(self.record.as_ref()?.deploy.as_ref()?.rejected.as_ref()?.id)
+        Some(self.status()?.rejected.as_ref()?.id)
     }
 
     /// The deploy that the host runs.
@@ -67,7 +72,7 @@ impl KnownHost {
 
     /// What the host has reported about its deploy.
     pub fn status(&self) -> Option<&DeployStatus> {
-        self.record.as_ref()?.deploy.as_ref()
+        Some(&self.record.as_ref()?.deploy)
     }
 
     /// What the host has reported about its services with a lock.
@@ -126,8 +131,8 @@ pub enum HostState {
     WentOffline,
     /// The host uses a local graph file instead of deploys. It may have a problem.
     OwnFile(Option<Lenient<Problem>>),
-    /// The host's agent is too old to support deploys.
-    TooOld,
+    /// The host keeps its deploy, because a later generation has stored the next one.
+    Behind,
 }
 
 impl HostState {
@@ -137,7 +142,9 @@ impl HostState {
         let Some(record) = &known.record else {
             return if known.online { HostState::Silent } else { HostState::Offline };
         };
-        let Some(deploy) = &record.deploy else { return HostState::TooOld };
+        let deploy = &record.deploy;
+        let can_read =
+            |id: &u64| deploys.get(*id).is_some_and(|one| one.v <= record.agent_generation);
         let kept = known.lost_deploy(deploys).filter(|id| Some(*id) >= wanted);
         let busy = || match known.distrusts_store() {
             true => HostState::Busy(Some(describe(&Problem::Store.into()).to_owned())),
@@ -149,6 +156,7 @@ impl HostState {
             }
             _ if !deploy.follows => HostState::OwnFile(deploy.problem.clone()),
             _ if !known.online => HostState::Offline,
+            _ if wanted.is_some_and(|id| !can_read(&id)) => HostState::Behind,
             (Some(RejectedDeploy { id, why }), _) if Some(*id) == wanted => {
                 HostState::Rejected { why: why.clone(), keeps: deploy.id }
             }
@@ -156,7 +164,7 @@ impl HostState {
             _ if deploy.id != wanted || !record.converged => busy(),
             // The host wrote this report before the latest rollback, so it may still be running the
             // rolled-back deploy.
-            _ if deploy.rolled_back < deploys.newest_rolled_back(host) => busy(),
+            _ if deploy.rolled_back < deploys.newest_rolled_back(host).filter(can_read) => busy(),
             _ if deploy.failures > 0 => {
                 HostState::Failed { count: deploy.failures, names: deploy.failed.clone() }
             }
@@ -202,7 +210,7 @@ impl HostState {
             HostState::Offline => "offline",
             HostState::WentOffline => "went-offline",
             HostState::OwnFile(_) => "own-file",
-            HostState::TooOld => "too-old",
+            HostState::Behind => "too-old",
         }
     }
 
@@ -256,7 +264,7 @@ impl HostState {
             HostState::OwnFile(Some(problem)) => {
                 format!("runs its own graph file, but {}", describe(problem))
             }
-            HostState::TooOld => "needs a newer quorate to run deploys".to_owned(),
+            HostState::Behind => "keeps its deploy, because its agent is too old for the next one; run `quorate host upgrade`".to_owned(),
         }
     }
 }
@@ -391,7 +399,7 @@ mod tests {
         Deploys::new(&(1..=count).map(entry).collect::<Vec<_>>())
     }
 
-    fn known(online: bool, deploy: Option<DeployStatus>) -> KnownHost {
+    fn known(online: bool, deploy: DeployStatus) -> KnownHost {
         let mut record = ConvergenceRecord::new(1, "e", true);
         record.deploy = deploy;
         KnownHost { online, record: Some(record) }
@@ -404,45 +412,44 @@ mod tests {
         let rejected = Some(RejectedDeploy::new(2, "site.yaml:12:3: unknown kind `pkg`"));
         let failed = vec!["file[/a]".to_owned()];
         for (online, deploy, wanted) in [
-            (true, Some(runs(2)), "converged"),
-            (true, Some(runs(1)), "not ready yet"),
-            (false, Some(runs(2)), "offline"),
+            (true, runs(2), "converged"),
+            (true, runs(1), "not ready yet"),
+            (false, runs(2), "offline"),
             (
                 true,
-                Some(DeployStatus { rejected, ..runs(1) }),
+                DeployStatus { rejected, ..runs(1) },
                 "rejected, keeps deploy 1: site.yaml:12:3: unknown kind `pkg`",
             ),
             (
                 true,
-                Some(DeployStatus { failed, failures: 1, ..runs(2) }),
+                DeployStatus { failed, failures: 1, ..runs(2) },
                 "1 resource failed: file[/a]; see `quorate events --failed --on all`",
             ),
             (
                 true,
-                Some(runs(3)),
+                runs(3),
                 "still runs deploy 3, which is no longer in the store; deploy again, or run \
                  `quorate collect accept --store` on the host to discard that deploy",
             ),
             (
                 true,
-                Some(DeployStatus { sha256: Some("other".to_owned()), ..runs(2) }),
+                DeployStatus { sha256: Some("other".to_owned()), ..runs(2) },
                 "still runs deploy 2, which is no longer in the store; deploy again, or run \
                  `quorate collect accept --store` on the host to discard that deploy",
             ),
             (
                 true,
-                Some(DeployStatus { waits: Some("exec[a\x1b] is running".to_owned()), ..runs(1) }),
+                DeployStatus { waits: Some("exec[a\x1b] is running".to_owned()), ..runs(1) },
                 "not ready yet: exec[a\u{fffd}] is running",
             ),
             (
                 true,
-                Some(DeployStatus { problem: Some(Problem::Exports.into()), ..runs(2) }),
+                DeployStatus { problem: Some(Problem::Exports.into()), ..runs(2) },
                 "converged, but an export is not applied or not published; see `quorate status \
                  --on all`",
             ),
-            (false, Some(DeployStatus::default()), "runs its own graph file, but it is offline"),
-            (true, Some(DeployStatus::default()), "runs its own graph file"),
-            (true, None, "needs a newer quorate to run deploys"),
+            (false, DeployStatus::default(), "runs its own graph file, but it is offline"),
+            (true, DeployStatus::default(), "runs its own graph file"),
         ] {
             let state = HostState::of(&h1, &known(online, deploy), &two);
             assert_eq!(state.text(Some(2)), wanted);
@@ -450,11 +457,29 @@ mod tests {
     }
 
     #[test]
+    fn host_that_is_behind_is_not_awaited_for_a_later_deploy() {
+        let h1 = HostName::parse("h1").unwrap();
+        let report = br#"{"v":1,"generation":1,"exports":"e","converged":true,
+            "deploy":{"follows":true,"id":1}}"#;
+        let host = KnownHost { online: true, record: ConvergenceRecord::decode(report) };
+        assert!(host.is_behind());
+
+        let second = DeployRecord::new("cd", 1, 1, "ann@h1", 2);
+        let first = DeployRecord { v: 1, ..second.clone() };
+        let all = Deploys::default().with([(1, first), (2, second.clone())]);
+        assert_eq!(HostState::of(&h1, &host, &all).word(), "too-old");
+
+        let rolled_back = DeployRecord { rolled_back: Some(Default::default()), ..second };
+        let all = all.with([(2, rolled_back)]);
+        assert_eq!(HostState::of(&h1, &host, &all), HostState::Converged(Some(1), None));
+    }
+
+    #[test]
     fn hosts_with_different_exports_are_not_ready() {
         let runs = DeployStatus { follows: true, id: Some(1), ..DeployStatus::default() };
-        let mut late = known(true, Some(runs.clone()));
+        let mut late = known(true, runs.clone());
         late.record.iter_mut().for_each(|record| record.exports = "older".to_owned());
-        let hosts = [("h1", known(true, Some(runs))), ("h2", late)];
+        let hosts = [("h1", known(true, runs)), ("h2", late)];
         let hosts = hosts.map(|(name, known)| (HostName::parse(name).unwrap(), known));
         let words = |hosts: &BTreeMap<_, _>, exports| -> Vec<&str> {
             states(hosts, &deploys(1), exports).values().map(HostState::word).collect()
@@ -463,7 +488,7 @@ mod tests {
         assert_eq!(words(&hosts, None), ["busy", "busy"]);
         assert_eq!(words(&hosts, Some("e")), ["converged", "busy"]);
         let late = hosts.values_mut().last().and_then(|host| host.record.as_mut()).unwrap();
-        late.deploy.as_mut().unwrap().problem = Some(Problem::Store.into());
+        late.deploy.problem = Some(Problem::Store.into());
         assert_eq!(words(&hosts, None), ["converged", "converged"], "h2 needs no exports");
     }
 
@@ -472,7 +497,7 @@ mod tests {
         let runs = DeployStatus { follows: true, id: Some(1), ..DeployStatus::default() };
         let record = ConvergenceRecord::without_digest(1, true).with_deploy(runs.clone());
         let exporter = KnownHost { online: true, record: Some(record) };
-        let hosts = [("h1", known(true, Some(runs))), ("h2", exporter)];
+        let hosts = [("h1", known(true, runs)), ("h2", exporter)];
         let hosts = BTreeMap::from(hosts.map(|(name, it)| (HostName::parse(name).unwrap(), it)));
         let words = |exports| -> Vec<&str> {
             states(&hosts, &deploys(1), Some(exports)).values().map(HostState::word).collect()
@@ -485,7 +510,7 @@ mod tests {
     fn offline_host_is_bad_only_if_it_was_online_before() {
         let runs = DeployStatus { follows: true, id: Some(1), ..DeployStatus::default() };
         let h1 = HostName::parse("h1").unwrap();
-        let hosts = |online| BTreeMap::from([(h1.clone(), known(online, Some(runs.clone())))]);
+        let hosts = |online| BTreeMap::from([(h1.clone(), known(online, runs.clone()))]);
         for was_online in [false, true] {
             let states = states_since(&hosts(was_online), &hosts(false), &deploys(2), None);
             assert_eq!(states[&h1].is_bad(), was_online, "{states:?}");

@@ -8,10 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use super::consent::ShownCommands;
 use super::health::DeployHealth;
+use crate::generation::GENERATION;
 use quorate_base::store::PREFIX;
-
-/// The format version of a record.
-const VERSION: u32 = 1;
 
 /// The default of `--return-after`. If a host cannot reach the store for this long after applying a
 /// deploy, it goes back to its previous deploy. The default is long enough to outlast a leader
@@ -25,7 +23,8 @@ pub const PIECE_BYTES: usize = 500 << 10;
 /// The record at the key `deploy/ID`. It describes a deploy, whose files are stored separately.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeployRecord {
-    /// The format version of the record.
+    /// The format version: the [`GENERATION`] of the program that has stored the deploy. An agent
+    /// does not read the record of a later generation, and so keeps its running deploy.
     pub v: u32,
     /// The SHA-256 of the deploy's data (the encoded directory), as hex digits.
     pub sha256: String,
@@ -79,10 +78,6 @@ pub struct DeployRecord {
     /// it, so that the check of the next deploy knows whether it must read this one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub allow_undo: Option<usize>,
-    /// The program that wrote this record accepts reports of convergence without a digest of the
-    /// exports. Records of older versions lack it.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub optional_digests: bool,
     /// The `undocmd`s that the user has seen. Records of older versions lack it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub undocmds: Option<ShownCommands>,
@@ -148,8 +143,7 @@ pub struct RolledBack {
     /// one lists them. Records of older versions lack it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub undocmds: Option<ShownCommands>,
-    /// The hosts of each step that has not begun. They keep the deploy until then. Older agents
-    /// ignore this, and go back at once.
+    /// The hosts of each step that has not begun. They keep the deploy until then.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub later: Vec<Vec<String>>,
 }
@@ -168,7 +162,7 @@ impl DeployRecord {
     /// Creates a record for a deploy with this digest and size.
     pub fn new(sha256: &str, size: u64, files: u64, by: &str, at: u64) -> Self {
         DeployRecord {
-            v: VERSION,
+            v: GENERATION,
             sha256: sha256.to_owned(),
             files_sha256: None,
             size,
@@ -187,7 +181,6 @@ impl DeployRecord {
             steps: None,
             order: Vec::new(),
             allow_undo: None,
-            optional_digests: true,
             undocmds: None,
             troubled_collectors: BTreeSet::new(),
             health: DeployHealth::default(),
@@ -220,10 +213,10 @@ impl DeployRecord {
         serde_json::to_vec(self).expect("a record has only text keys, so encoding cannot fail")
     }
 
-    /// Decodes a record. Returns `None` if the record is invalid or has another format version.
+    /// Decodes a record. Returns `None` if the record is invalid or of a later generation.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let record: DeployRecord = serde_json::from_slice(bytes).ok()?;
-        (record.v == VERSION).then_some(record)
+        (1..=GENERATION).contains(&record.v).then_some(record)
     }
 
     /// The number of pieces in which the deploy's data is stored. Each piece has its own key.
@@ -235,7 +228,7 @@ impl DeployRecord {
 /// Whether a record that cannot be decoded has a later format version. Otherwise it is damaged.
 pub(super) fn is_newer(bytes: &[u8]) -> bool {
     let record: Option<serde_json::Value> = serde_json::from_slice(bytes).ok();
-    record.and_then(|record| record.get("v")?.as_u64()).is_some_and(|v| v > VERSION.into())
+    record.and_then(|record| record.get("v")?.as_u64()).is_some_and(|v| v > GENERATION.into())
 }
 
 /// The prefix of all records.
@@ -302,17 +295,24 @@ mod tests {
 
     #[test]
     fn stored_record_keeps_the_order_of_its_steps() {
-        let stored = include_bytes!("../../../../tests/compat/deploy-1-order.json");
-        let record = DeployRecord::decode(stored).unwrap();
+        let stored = include_str!("../../../../tests/compat/deploy-1-order.json");
+        let record = DeployRecord::decode(stored.as_bytes()).unwrap();
         assert_eq!(record.order, [["db2"], ["db1"], ["web*"]]);
-        assert_eq!(record.encode(), stored.trim_ascii());
+        let without_unused_key = stored.trim().replace(r#","optional_digests":true"#, "");
+        assert_eq!(record.encode(), without_unused_key.as_bytes());
+    }
+
+    #[test]
+    fn stored_record_of_generation_2_opens_whole() {
+        let stored = include_bytes!("../../../../tests/compat/deploy-2.json");
+        assert_eq!(DeployRecord::decode(stored).unwrap().encode(), stored.trim_ascii());
     }
 
     #[test]
     fn record_of_another_format_is_not_read() {
         let record = DeployRecord::new("ab", 7, 1, "ann@h1", 5);
         assert_eq!(DeployRecord::decode(&record.encode()), Some(record));
-        let newer = br#"{"v":2,"sha256":"ab","size":7,"by":"ann@h1","at":5}"#;
+        let newer = br#"{"v":3,"sha256":"ab","size":7,"by":"ann@h1","at":5}"#;
         assert_eq!(DeployRecord::decode(newer), None);
         let least = br#"{"v":1,"sha256":"ab","size":7,"by":"ann@h1","at":5,"later":true}"#;
         assert!(DeployRecord::decode(least).is_some(), "unknown keys are for later versions");

@@ -3,9 +3,6 @@
 //! The first write marks the deploys as rolled back, and lists the hosts of the later steps in
 //! their records. Each step takes its hosts off that list. So any command can finish the rollback,
 //! and a host that is not listed, or that joins meanwhile, never gets the bad deploy.
-//!
-//! Removing hosts from the deploy's targets one by one would need no such list. But older agents
-//! would not recognise that as a rollback, and would undo nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,17 +11,7 @@ use super::rollout::Expectation;
 use super::shifts::ServiceShifts;
 use super::steps::{places_in, rank_in};
 use super::{Changes, DeployRecord, Deploys, Step, stages};
-use crate::exchange::acks::Absence;
 use quorate_base::ident::HostName;
-
-/// The order in which hosts go back. Offline and paused hosts are in no step, and wait for none.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Order {
-    /// The hosts that each step adds.
-    pub steps: Vec<Vec<String>>,
-    /// The healthy hosts that are in the first step because their agents cannot wait.
-    pub too_old: Vec<HostName>,
-}
 
 /// Whether a host should go back without delay.
 pub fn is_broken(name: &HostName, host: &KnownHost, deploys: &Deploys, old: &Expectation) -> bool {
@@ -49,28 +36,26 @@ pub struct RollbackSteps<'a> {
 
 /// Orders the `returning` hosts: first all that are `broken`, and then the others as in a deploy.
 /// A rollback must reach every host, so without `all`, the size of the last step repeats.
+/// Returns the hosts that each step adds. Offline and paused hosts are in no step, and wait for none.
 pub fn order(
     wanted: &RollbackSteps<'_>,
     returning: BTreeMap<HostName, Changes>,
     broken: &BTreeSet<HostName>,
     hosts: &BTreeMap<HostName, KnownHost>,
-) -> Order {
-    let mut order = Order::default();
+) -> Vec<Vec<String>> {
     let mut first = Vec::new();
     let mut healthy = BTreeMap::new();
     for (name, changes) in returning {
-        match hosts[&name].absence() {
-            Some(Absence::Offline | Absence::Paused) => {}
-            _ if broken.contains(&name) => first.push(name.to_string()),
-            Some(Absence::TooOld) if changes.is_empty() => {}
-            Some(Absence::TooOld) => {
-                first.push(name.to_string());
-                order.too_old.push(name);
-            }
-            None => drop(healthy.insert(name, changes)),
+        if hosts[&name].absence().is_some() {
+            continue;
+        }
+        if broken.contains(&name) {
+            first.push(name.to_string());
+        } else {
+            healthy.insert(name, changes);
         }
     }
-    order.steps.push(first);
+    let mut order = vec![first];
 
     let mut named = vec![Vec::new(); wanted.reversed.len()];
     healthy.retain(|name, _| {
@@ -97,7 +82,7 @@ pub fn order(
         if !has_only_names {
             size = added.len().max(1);
         }
-        order.steps.push(added);
+        order.push(added);
     }
     let changed = healthy.extract_if(.., |_, changes| !changes.is_empty());
     let mut changed = Vec::from_iter(changed.map(|(name, _)| name));
@@ -105,11 +90,11 @@ pub fn order(
     changed.sort_by_key(|name| places[name]);
     for wave in changed.chunk_by(|one, other| places[one].0 == places[other].0) {
         let names = Vec::from_iter(wave.iter().map(ToString::to_string));
-        order.steps.extend(names.chunks(size).map(<[String]>::to_vec));
+        order.extend(names.chunks(size).map(<[String]>::to_vec));
     }
-    order.steps.push(healthy.keys().map(ToString::to_string).collect());
-    order.steps.extend(named.into_iter().rev());
-    order.steps.retain(|step| !step.is_empty());
+    order.push(healthy.keys().map(ToString::to_string).collect());
+    order.extend(named.into_iter().rev());
+    order.retain(|step| !step.is_empty());
     order
 }
 
@@ -174,7 +159,7 @@ mod tests {
         HostName::parse(text).unwrap()
     }
 
-    /// After a host's letter, `!` means broken, `<` older, `-` offline, and `=` unchanged.
+    /// After a host's letter, `!` means broken, `-` offline, and `=` unchanged.
     fn shown(steps: &str, words: &str) -> String {
         let steps = Vec::from_iter(steps.split(',').map(|step| step.parse().unwrap()));
         let mut hosts = BTreeMap::new();
@@ -182,14 +167,13 @@ mod tests {
         let mut broken = BTreeSet::new();
         for word in words.split(' ') {
             let (host, mark) = word.split_at(1);
-            let mut record = ConvergenceRecord::new(1, "", true);
-            record.collects = (mark != "<").then(BTreeSet::new);
+            let record = ConvergenceRecord::new(1, "", true);
             hosts.insert(name(host), KnownHost { online: mark != "-", record: Some(record) });
             returning.insert(name(host), Changes::from_iter((mark != "=").then(String::new)));
             broken.extend((mark == "!").then(|| name(host)));
         }
         let wanted = RollbackSteps { steps: &steps, shifts: &Default::default(), reversed: &[] };
-        let steps = order(&wanted, returning, &broken, &hosts).steps;
+        let steps = order(&wanted, returning, &broken, &hosts);
         Vec::from_iter(steps.iter().map(|step| step.concat())).join(" ")
     }
 
@@ -200,7 +184,6 @@ mod tests {
             ("1,2,all", "a b! c d! e f", "bd a c ef"),
             ("1,all", "a! b!", "ab"),
             ("1,all", "a- b= c d", "c bd"),
-            ("1,all", "a b c< d!", "cd a b"),
             ("1", "a b= c d", "a c d b"),
             ("1,50%", "a b c d e f", "a bc de f"),
             ("1,all", "a-", ""),
@@ -212,9 +195,10 @@ mod tests {
 
     #[test]
     fn stored_rollback_reaches_each_host_once_in_its_step() {
-        let stored = include_bytes!("../../../../tests/compat/deploy-1-later.json");
-        let record = DeployRecord::decode(stored).unwrap();
-        assert_eq!(record.encode(), stored.trim_ascii());
+        let stored = include_str!("../../../../tests/compat/deploy-1-later.json");
+        let record = DeployRecord::decode(stored.as_bytes()).unwrap();
+        let without_unused_key = stored.trim().replace(r#","optional_digests":true"#, "");
+        assert_eq!(record.encode(), without_unused_key.as_bytes());
         let later = record.later_steps().to_vec();
         let first =
             Deploys::default().with([(1, DeployRecord::new("a", 0, 0, "", 0)), (2, record)]);

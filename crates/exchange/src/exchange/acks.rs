@@ -6,7 +6,7 @@
 //! needs no copy of the rules.
 //!
 //! A deployer asks at `ask/ack/ID`, and a host at `s/HOST/ack`. With authentication, these are keys
-//! that each may already write, also under an older controller. Older agents ignore both.
+//! that each may already write.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -53,7 +53,7 @@ pub struct Request {
     pub topics: BTreeSet<String>,
     /// The revision of a publisher record. The answer covers all that was published up to it.
     pub revision: i64,
-    /// The keys of the exports that a drain has withdrawn. Older agents neither send nor read them.
+    /// The keys of the exports that a drain has withdrawn.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     withdrawn: Vec<String>,
 }
@@ -221,10 +221,10 @@ pub struct Ack {
     /// are the hosts that a guard keeps in a rule for its topics.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub kept: BTreeSet<String>,
-    /// Why they are. Absent for a guard of an older agent.
+    /// Why they are.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keep_cause: Option<Lenient<KeepCause>>,
-    /// No rule of the host has had the withdrawn exports. Older agents leave this out.
+    /// No rule of the host has had the withdrawn exports.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_unaffected: bool,
 }
@@ -234,23 +234,19 @@ pub struct Ack {
 pub enum Absence {
     Offline,
     Paused,
-    TooOld,
 }
 
 impl KnownHost {
-    /// The topics that the host collects. `None` if its agent is too old to say, or has not yet.
+    /// The topics that the host collects. `None` if it has not reported yet.
     pub fn topics(&self) -> Option<&BTreeSet<String>> {
-        self.record.as_ref()?.collects.as_ref()
+        Some(&self.record.as_ref()?.collects)
     }
 
     pub fn absence(&self) -> Option<Absence> {
         if !self.online || self.record.is_none() {
             return Some(Absence::Offline);
         }
-        if self.status().is_some_and(|status| status.paused.is_some()) {
-            return Some(Absence::Paused);
-        }
-        self.topics().is_none().then_some(Absence::TooOld)
+        self.status()?.paused.is_some().then_some(Absence::Paused)
     }
 
     pub fn ack(&self, request: i64) -> Option<&Ack> {

@@ -11,9 +11,10 @@ use serde::{Deserialize, Serialize};
 
 use super::acks::Ack;
 use super::records::set_sum::Sum;
-use crate::questions::Answers;
+use crate::generation::{self, GENERATION};
+use crate::questions::Willingness;
 use crate::turns::TurnReport;
-use quorate_base::ident::HostName;
+use quorate_base::ident::{HostName, Lenient};
 pub use quorate_protocol::status::{
     DeployStatus, FAILED_MAX, Missing, Obstacle, Pause, Problem, RejectedDeploy, WHY_MAX,
 };
@@ -35,16 +36,18 @@ pub struct ConvergenceRecord {
     ignores_exports: bool,
     /// True if the host has converged: it has no pending or running resources.
     pub converged: bool,
-    /// The deploy that the host runs. Absent for agents that are too old to support deploys.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub deploy: Option<DeployStatus>,
-    /// Whether the agent answers questions. Absent for agents that are too old for that.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub answers: Answers,
-    /// The topics of the host's collect rules. Absent for agents that are too old to acknowledge
-    /// exports, and to wait for their step of a rollback.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub collects: Option<BTreeSet<String>>,
+    /// The [`GENERATION`] of the host's agent.
+    #[serde(default = "generation::first")]
+    pub agent_generation: u32,
+    /// The deploy that the host runs.
+    #[serde(default)]
+    pub deploy: DeployStatus,
+    /// Whether the agent answers questions.
+    #[serde(default)]
+    pub answers: Lenient<Willingness>,
+    /// The topics of the host's collect rules.
+    #[serde(default)]
+    pub collects: BTreeSet<String>,
     /// The answers to the requests that are in the store now.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub acks: Vec<Ack>,
@@ -54,7 +57,7 @@ pub struct ConvergenceRecord {
     /// Nothing has failed, and all that is left to do waits for the `min` of a rule with `block`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub blocked: bool,
-    /// Absent on a host without restart locks, and for an older agent.
+    /// Absent on a host without restart locks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub turns: Option<TurnReport>,
     /// The last drain that has failed since the agent started.
@@ -64,8 +67,7 @@ pub struct ConvergenceRecord {
     /// the agent does not know, as after its restart or a rollback.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub has_worked: Option<bool>,
-    /// The first [`NAMES_MAX`] roles of the host in its site. Older agents leave out this key and
-    /// the following ones.
+    /// The first [`NAMES_MAX`] roles of the host in its site.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub roles: Vec<String>,
     /// The same for its groups.
@@ -102,9 +104,10 @@ impl ConvergenceRecord {
             exports,
             ignores_exports: false,
             converged,
-            deploy: None,
-            answers: None,
-            collects: None,
+            agent_generation: GENERATION,
+            deploy: DeployStatus::default(),
+            answers: Willingness::Yes.into(),
+            collects: BTreeSet::new(),
             acks: Vec::new(),
             rule_wait: None,
             blocked: false,
@@ -118,8 +121,7 @@ impl ConvergenceRecord {
         }
     }
 
-    /// Creates the record of a host that follows no exports. An older program takes it for the
-    /// record of a host that has seen none.
+    /// Creates the record of a host that follows no exports.
     pub fn without_digest(generation: u64, converged: bool) -> Self {
         let record = ConvergenceRecord::new(generation, &digest_of_sets(Sum::default()), converged);
         ConvergenceRecord { ignores_exports: true, ..record }
@@ -133,17 +135,17 @@ impl ConvergenceRecord {
     /// Returns the record with this deploy status.
     #[must_use]
     pub fn with_deploy(self, deploy: DeployStatus) -> Self {
-        ConvergenceRecord { deploy: Some(deploy), ..self }
+        ConvergenceRecord { deploy, ..self }
     }
 
     /// The number of the deploy that the host runs.
     pub fn deploy_id(&self) -> Option<u64> {
-        self.deploy.as_ref()?.id
+        self.deploy.id
     }
 
     /// Whether an operator has paused the host.
     pub fn is_paused(&self) -> bool {
-        self.deploy.as_ref().is_some_and(|deploy| deploy.paused.is_some())
+        self.deploy.paused.is_some()
     }
 
     /// Encodes the record.

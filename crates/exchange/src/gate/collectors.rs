@@ -31,11 +31,7 @@ impl Collectors {
     ) -> Self {
         let mut all = BTreeMap::new();
         for (name, host) in hosts {
-            let collects = match host.topics() {
-                Some(collected) => !collected.is_disjoint(topics),
-                // An older agent only shows whether it follows any exports.
-                None => host.record.is_some() && !host.lacks_digest(),
-            };
+            let collects = host.topics().is_some_and(|collected| !collected.is_disjoint(topics));
             // A host that cannot answer is judged by the hosts that it has last collected from.
             let sources = host.record.as_ref().and_then(|record| record.collects_from.as_ref());
             let lacks_me = sources.is_some_and(|hosts| !hosts.contains(&me.to_string()));
@@ -83,9 +79,6 @@ impl Collectors {
                 Standing::Failed => format!("a resource has failed on {hosts}"),
                 Standing::Absent(Absence::Offline) => format!("still applied on {hosts} (offline)"),
                 Standing::Absent(Absence::Paused) => format!("still applied on {hosts} (paused)"),
-                Standing::Absent(Absence::TooOld) => {
-                    format!("not confirmed by {hosts} (older agent)")
-                }
                 Standing::Dropped => format!("dropped by {hosts}"),
             });
         }
@@ -104,7 +97,7 @@ mod tests {
         let topics = BTreeSet::from(["default/value".to_owned()]);
         for (source, is_drained) in [(Some("w1"), false), (Some("db"), true), (None, false)] {
             let mut record = ConvergenceRecord::new(1, "", true);
-            record.collects = Some(topics.clone());
+            record.collects = topics.clone();
             record.collects_from = source.map(|host| vec![host.to_owned()]);
             let hosts = [(name("lb"), KnownHost { online: false, record: Some(record) })].into();
             let collectors = Collectors::of(&hosts, &topics, &name("w1"), None);

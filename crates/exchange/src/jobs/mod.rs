@@ -86,11 +86,10 @@ pub struct Job {
     pub by: String,
     /// The work.
     pub task: Task,
-    /// Whether it starts despite a pause or a full disk. An older agent ignores this.
+    /// Whether it starts despite a pause or a full disk.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub force: bool,
-    /// Whether a command takes the host's turn. An older agent would ignore this, so it never gets
-    /// such a job.
+    /// Whether a command takes the host's turn.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub drain: bool,
 }
@@ -193,7 +192,7 @@ pub enum End {
 }
 
 impl End {
-    /// The end of a job that an operator has cancelled. Older versions can read it.
+    /// The end of a job that an operator has cancelled.
     pub fn cancelled(by: &str) -> End {
         End::Failed(format!("cancelled by {by}"))
     }

@@ -170,8 +170,7 @@ pub struct LockRow {
     pub holder: Option<String>,
     /// The next host comes first.
     pub waiting: Vec<String>,
-    /// Why the holder keeps the lock, or else why the first host waits. An older agent does not
-    /// say.
+    /// Why the holder keeps the lock, or else why the first host waits.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -35,10 +35,10 @@ pub struct ServiceReport {
     /// If the service is unhealthy, although it has worked: the resources that this makes fail.
     pub symptoms: BTreeSet<String>,
     /// The deploys whose change has failed on this host, and is therefore stopped for all others.
-    /// The host may be healthy again. An older agent does not say.
+    /// The host may be healthy again.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub stopped_deploys: BTreeSet<u64>,
-    /// The longest `timeout` of the probes that judge the service's turn. 0 from an older agent.
+    /// The longest `timeout` of the probes that judge the service's turn.
     pub probe_timeout_seconds: u64,
 }
 

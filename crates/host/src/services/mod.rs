@@ -369,11 +369,6 @@ impl HostServices {
         self.turns.competes()
     }
 
-    /// While the host competes for a lock: its exports, which older agents may have too.
-    pub fn contested_exports(&self) -> Vec<Address> {
-        self.turns.contested_exports()
-    }
-
     /// `None` on a host without locks.
     pub fn report(&self, engine: &Engine, around: &dyn HostSurroundings) -> Option<TurnReport> {
         self.turns.report(self.view(engine, around))

@@ -10,7 +10,6 @@ use super::locker::LockWish;
 use super::tracked::{Condition, TrackedService};
 use super::view::{HostSurroundings, HostView};
 use quorate_base::ident::{HostName, listed, shown};
-use quorate_exchange::exchange::Address;
 use quorate_exchange::locks::{Names, ServiceChange, ServiceStanding, Table, Wait, offline_advice};
 
 /// How long a healthy host lets an unhealthy one reach the queue first.
@@ -227,11 +226,10 @@ impl<'a> TurnRules<'a> {
     }
 
     pub(super) fn last_backend(&self, tracked: &'a TrackedService) -> Option<TurnWait> {
-        let exports = tracked.exports();
         let is_listed = tracked.may_be_listed()
             && tracked.may_be_healthy(self.host)
             && !self.gate.is_open(&Subject::Maintenance);
-        self.peers(tracked).filter(|_| is_listed)?.last_backend(&exports)
+        self.peers(tracked).filter(|_| is_listed)?.last_backend()
     }
 
     /// A restart of a bystander could cost the quorum while another member is down.
@@ -315,8 +313,8 @@ impl<'a> LockPeers<'a> {
         others.any(|(_, claim)| claim.locks.contains(self.lock))
     }
 
-    /// Rule 4: a host with these published exports restarts only while another host is healthy.
-    fn last_backend(&self, exports: &[Address]) -> Option<TurnWait> {
+    /// Rule 4: a host with published exports restarts only while another host is healthy.
+    fn last_backend(&self) -> Option<TurnWait> {
         let around = self.host.around;
         let others: BTreeSet<&HostName> = self.services().map(|(name, _)| name).collect();
         for other in others.difference(&self.unhealthy()) {
@@ -327,20 +325,6 @@ impl<'a> LockPeers<'a> {
             }
         }
         if others.is_empty() {
-            return None;
-        }
-
-        // An older agent has no standing. It is healthy if its export is in the store.
-        let Some(stored) = around.stored_exports() else {
-            return Some(TurnWait::Lock(Wait::Asking));
-        };
-        let is_older = |other: &&Address| {
-            other.from != *self.host.name
-                && !self.table.standings.contains_key(&other.from)
-                && !around.is_decommissioned(&other.from)
-        };
-        if stored.iter().filter(is_older).any(|other| exports.iter().any(|own| is_twin(own, other)))
-        {
             return None;
         }
         let others = others.into_iter().cloned().collect();
@@ -406,10 +390,4 @@ impl<'a> LockPeers<'a> {
         let first = self.unhealthy().into_iter().find(|name| is_queued(name) || may_queue(name))?;
         Some(TurnWait::UnhealthyHostFirst(first.clone()))
     }
-}
-
-/// Whether another host's export comes from the same declaration. Its name may have the host in it.
-fn is_twin(own: &Address, other: &Address) -> bool {
-    let neutral = |export: &Address| export.name.replace(export.from.as_str(), "");
-    own.slot() == other.slot() && (own.name == other.name || neutral(own) == neutral(other))
 }

@@ -533,12 +533,6 @@ impl Turns {
         !self.waits.is_empty() || !self.demand.wanted.is_empty()
     }
 
-    /// While the host competes for a lock: its exports, which older agents may have too.
-    pub(super) fn contested_exports(&self) -> Vec<Address> {
-        let services = self.services.values().filter(|_| self.competes());
-        services.flat_map(TrackedService::exports).collect()
-    }
-
     pub(super) fn wait_of(&self, subject: &Subject) -> Option<&TurnWait> {
         self.waits.get(subject)
     }

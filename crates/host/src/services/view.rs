@@ -48,9 +48,6 @@ pub trait HostSurroundings {
     /// `None` while that is unknown.
     fn is_online(&self, host: &HostName) -> Option<bool>;
     fn is_decommissioned(&self, host: &HostName) -> bool;
-    /// All exports in the topics of [`super::HostServices::contested_exports`]. `None` until they
-    /// are read.
-    fn stored_exports(&self) -> Option<&BTreeSet<Address>>;
 }
 
 #[derive(Clone, Copy)]

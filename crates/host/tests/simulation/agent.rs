@@ -70,8 +70,6 @@ struct Knowledge {
     /// `None` while the store does not answer.
     online: Option<BTreeSet<HostName>>,
     removed: BTreeSet<HostName>,
-    /// All agents are new ones, so their exports say nothing more than their standing.
-    no_exports: BTreeSet<Address>,
 }
 
 impl HostSurroundings for Knowledge {
@@ -105,10 +103,6 @@ impl HostSurroundings for Knowledge {
 
     fn is_decommissioned(&self, host: &HostName) -> bool {
         self.removed.contains(host)
-    }
-
-    fn stored_exports(&self) -> Option<&BTreeSet<Address>> {
-        self.online.is_some().then_some(&self.no_exports)
     }
 }
 
@@ -555,7 +549,6 @@ impl Agent {
         let (deploy, _) = self.loaded.as_ref()?;
         let failed = if self.is_converged() { self.failures() } else { Vec::new() };
         let mut record = ConvergenceRecord::new(0, "", self.is_converged());
-        record.collects = Some(BTreeSet::new());
         record.turns = self.services.report(&self.engine, &self.known);
         Some(record.with_deploy(DeployStatus {
             follows: true,

@@ -1,7 +1,5 @@
 //! What a kind declares about each of its fields.
 
-use quorate_base::facts::Ability;
-
 /// The type of the value that a field holds, in a resource and in an export.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FieldType {
@@ -47,8 +45,6 @@ pub struct FieldDef {
     pub notation: Notation,
     /// The help text: one sentence in lower case.
     pub doc: &'static str,
-    /// What an agent needs for this field. `None` if the field is as old as its kind.
-    pub since: Option<Ability>,
     /// The names of this field in Ansible, Puppet or Salt, with spaces between them. They only
     /// get a hint.
     pub other_names: &'static str,
@@ -59,7 +55,7 @@ pub struct FieldDef {
 impl FieldDef {
     const fn new(name: &'static str, ty: FieldType, doc: &'static str) -> Self {
         let notation = Notation::Plain;
-        FieldDef { name, ty, notation, doc, since: None, other_names: "", ansible_values: &[] }
+        FieldDef { name, ty, notation, doc, other_names: "", ansible_values: &[] }
     }
 
     /// A field of the type [`FieldType::Str`].
@@ -109,11 +105,6 @@ impl FieldDef {
     #[must_use]
     pub const fn written_as(self, notation: Notation) -> Self {
         FieldDef { notation, ..self }
-    }
-
-    #[must_use]
-    pub const fn since(self, ability: Ability) -> Self {
-        FieldDef { since: Some(ability), ..self }
     }
 
     #[must_use]

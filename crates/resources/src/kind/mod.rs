@@ -27,7 +27,6 @@ pub(crate) mod free_space;
 mod harm;
 pub mod health;
 pub(crate) mod managed_object;
-mod needs;
 mod own_moves;
 mod path_filter;
 pub(crate) mod permits;
@@ -50,7 +49,6 @@ pub use self::default_retry::Pace;
 pub use self::field_def::{FieldDef, FieldType, Notation};
 pub use self::harm::{Harm, Stake};
 pub use self::managed_object::{Aspect, Conflict, conflict};
-pub use self::needs::{KnownFields, NewValue, named_abilities};
 pub use self::own_moves::{MoveAnnouncer, OwnMoves};
 pub use self::path_filter::PathFilter;
 pub use self::permits::{Permits, ProtectedServices, RunReport, gives_access};
@@ -89,7 +87,6 @@ pub use crate::machine::obstacle::OTHER_WRITER;
 pub use crate::machine::process;
 pub use crate::machine::staged::{self, Staged};
 pub use crate::machine::systemd::end_waits_for_the_agent;
-pub use quorate_base::facts::Ability;
 
 /// The fields with commands that judge or undo a change.
 pub const UNDO_FIELDS: [&str; 3] = [VALIDATE, "undocmd", "undoshell"];
@@ -117,8 +114,6 @@ pub enum Power {
 pub struct Conduct {
     /// Decides whether any host may make this one apply such a resource.
     pub power: Power,
-    /// What an agent needs for this kind. A new kind takes [`Ability::named`], with its own name.
-    pub ability: Option<Ability>,
     /// How a failed run is repeated without `meta.retry`. `None` for a kind that runs the user's
     /// code, recovers by itself, or cannot fail.
     pub retries: fn(&Fields) -> Option<Pace>,
@@ -132,7 +127,6 @@ impl Conduct {
     /// For the kinds that tests make up.
     pub const IDLE: Conduct = Conduct {
         power: Power::Inert,
-        ability: None,
         retries: |_| None,
         harm: Harm::NONE,
         runs_in_container: true,
@@ -164,7 +158,6 @@ pub struct Kind {
     pub inputs: fn(&Fields) -> &'static [&'static str],
     pub sealable: &'static [&'static str],
     pub conduct: Conduct,
-    pub new_values: &'static [NewValue],
     /// The names of this kind in Ansible, Puppet or Salt, with spaces between them.
     pub other_names: &'static str,
     /// The fields of those tools that need more than another name, each with the advice.
@@ -206,7 +199,6 @@ impl Kind {
             inputs: |_| &[],
             sealable: &[],
             conduct,
-            new_values: &[],
             other_names: "",
             foreign_fields: &[],
             inverse: |_| None,

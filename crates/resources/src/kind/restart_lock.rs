@@ -1,7 +1,7 @@
 //! The field `lock` of `svc` and `exec`, which lets hosts restart one at a time.
 
+use super::FieldDef;
 use super::fields::{Reader, text};
-use super::{Ability, FieldDef};
 use quorate_base::spec::Fields;
 
 /// The kinds that have the field.
@@ -9,8 +9,7 @@ pub const KINDS: [&str; 2] = ["exec", "svc"];
 const NAME_LENGTH_MAX: usize = 100;
 
 pub(crate) const FIELD: FieldDef =
-    FieldDef::text("lock", "the name of a restart lock; hosts with the same lock take turns")
-        .since(Ability::Health);
+    FieldDef::text("lock", "the name of a restart lock; hosts with the same lock take turns");
 
 /// The lock that a resource names.
 pub fn of<'f>(kind: &str, fields: &'f Fields) -> Option<&'f str> {

@@ -42,7 +42,6 @@ const CONDUCT: Conduct = Conduct {
     // Collecting a `gzip` resource from another host is dangerous, because the resource can read
     // every file that the agent can read.
     power: Power::Powerful,
-    ability: None,
     retries: |_| Some(Pace::Slow),
     harm: Harm::NONE,
     runs_in_container: true,

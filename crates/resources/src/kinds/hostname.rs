@@ -47,7 +47,6 @@ const FIELDS: &[FieldDef] = &[
 
 const CONDUCT: Conduct = Conduct {
     power: Power::Powerful,
-    ability: None,
     retries: |_| Some(Pace::Quick),
     harm: Harm::NONE,
     runs_in_container: false,

@@ -45,7 +45,6 @@ const FIELDS: &[FieldDef] = &[
 
 const CONDUCT: Conduct = Conduct {
     power: Power::Content,
-    ability: None,
     retries: |_| Some(Pace::Quick),
     harm: Harm::NONE,
     runs_in_container: true,

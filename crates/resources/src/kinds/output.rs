@@ -48,7 +48,6 @@ const FIELDS: &[FieldDef] = &[
 
 const CONDUCT: Conduct = Conduct {
     power: Power::Powerful,
-    ability: None,
     retries: |_| None,
     harm: Harm::NONE,
     runs_in_container: true,

@@ -50,7 +50,6 @@ const SENDS: &[FieldDef] = &[FieldDef::text("password", "the password")];
 
 const CONDUCT: Conduct = Conduct {
     power: Power::Inert,
-    ability: None,
     retries: |_| Some(Pace::Quick),
     harm: Harm::NONE,
     runs_in_container: true,

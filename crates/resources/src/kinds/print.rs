@@ -21,13 +21,8 @@ const FIELDS: &[FieldDef] = &[
     FieldDef::flag("refresh_only", "print only when another resource notifies this one"),
 ];
 
-const CONDUCT: Conduct = Conduct {
-    power: Power::Inert,
-    ability: None,
-    retries: |_| None,
-    harm: Harm::NONE,
-    runs_in_container: true,
-};
+const CONDUCT: Conduct =
+    Conduct { power: Power::Inert, retries: |_| None, harm: Harm::NONE, runs_in_container: true };
 
 /// The kind `print`.
 pub(super) static KIND: Kind =

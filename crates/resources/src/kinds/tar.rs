@@ -57,7 +57,6 @@ const FIELDS: &[FieldDef] = &[
 const CONDUCT: Conduct = Conduct {
     // A `tar` resource from another host is dangerous: it can read any file the agent can read.
     power: Power::Powerful,
-    ability: None,
     retries: |_| Some(Pace::Slow),
     harm: Harm::NONE,
     runs_in_container: true,

@@ -14,8 +14,7 @@ use async_trait::async_trait;
 
 use crate::kind::fields::Reader;
 use crate::kind::{
-    Ability, Conduct, Context, FieldDef, FieldError, Harm, Kind, NewValue, Outcome, Power,
-    Resource, Watch,
+    Conduct, Context, FieldDef, FieldError, Harm, Kind, Outcome, Power, Resource, Watch,
 };
 use quorate_base::ident::ResourceId;
 use quorate_base::secrets;
@@ -35,27 +34,12 @@ const FIELDS: &[FieldDef] =
 const SENDS: &[FieldDef] =
     &[FieldDef::text("any", "the value"), FieldDef::text("value", "the same as `any`")];
 
-const NEW_VALUES: &[NewValue] = &[NewValue {
-    ability: Ability::SecretValues,
-    is_in: |fields| fields.contains_key(SECRET),
-    spoils_site: false,
-}];
-
-const CONDUCT: Conduct = Conduct {
-    power: Power::Inert,
-    ability: None,
-    retries: |_| None,
-    harm: Harm::NONE,
-    runs_in_container: true,
-};
+const CONDUCT: Conduct =
+    Conduct { power: Power::Inert, retries: |_| None, harm: Harm::NONE, runs_in_container: true };
 
 /// The kind `value`.
-pub(super) static KIND: Kind = Kind {
-    sends: SENDS,
-    sealable: &[ANY],
-    new_values: NEW_VALUES,
-    ..Kind::new(VALUE, CONDUCT, FIELDS, build)
-};
+pub(super) static KIND: Kind =
+    Kind { sends: SENDS, sealable: &[ANY], ..Kind::new(VALUE, CONDUCT, FIELDS, build) };
 
 /// Marks the fields of a `value` as secret. Other kinds pass on no field, and so need no mark.
 pub fn mark_secret(kind: &Kind, fields: &mut Fields) {

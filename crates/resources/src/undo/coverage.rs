@@ -103,11 +103,6 @@ impl<'a> Coverage<'a> {
         coverage
     }
 
-    /// Judges as the agents up to version 0.5 do, which do not compare `creates`.
-    pub fn ignore_creates(&mut self) {
-        self.creators.clear();
-    }
-
     /// Lets a resource of a catalog claim what the same resource of quorate would.
     fn add_twin(&mut self, id: &'a ResourceId, fields: &Fields) {
         let Some((twin, fields)) = crate::kinds::puppet::twin(fields) else { return };

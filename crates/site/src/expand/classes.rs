@@ -31,7 +31,7 @@ pub(super) struct SitePuppet {
     terms: Arc<Terms>,
     /// The key `nodes`, and its place.
     nodes: Option<(bool, Span)>,
-    /// Whether any file has a key that only an agent with the ability `puppet` knows.
+    /// Whether any file has Puppet code, or collects it.
     pub(super) is_used: bool,
 }
 
@@ -70,7 +70,6 @@ impl Reader<'_> {
         let entries = expect::map(value, "`puppet`", "with `export` or `nodes`", &mut self.sink)?;
         self.check_keys(entries, " in `puppet`", &["export", "nodes"], |_| None);
         if let Some(nodes) = find(entries, "nodes") {
-            self.needs_defaults = true;
             let is_on = scalar::boolean("nodes", nodes, &mut self.sink);
             self.puppet.nodes = is_on.map(|is_on| (is_on, nodes.span));
         }

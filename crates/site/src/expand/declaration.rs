@@ -23,9 +23,8 @@ use crate::yaml::tree::node::{Data, Entry, Node};
 use crate::yaml::{expect, habits, scalar as yaml_scalar, traps};
 use quorate_base::diag::{Diagnostic, Span};
 use quorate_base::spec::UndoWhen;
-use quorate_base::spec::rule::Lifetime;
 use quorate_resources::kind::puppet::PUPPET;
-use quorate_resources::kind::{self, Ability, Kind, KnownFields};
+use quorate_resources::kind::{self, Kind};
 use quorate_template::{Origin, Read, Scope, Value};
 
 /// The keys of the use of a role, besides those of every declaration.
@@ -118,21 +117,6 @@ pub(super) fn field_of<'f>(map: &'f Form, key: &str) -> Option<&'f Form> {
     fields.iter().find(|field| field.key == key).map(|field| &field.form)
 }
 
-/// Whether a resource has an export that only an agent with the ability `health` knows.
-fn has_health_term(entries: &[Entry]) -> bool {
-    let is_new_term = |term: &Entry| match (&*term.key.text, &term.value.data) {
-        ("while", _) => true,
-        ("lifetime", Data::Scalar { text, .. }) => {
-            Lifetime::parse(text).is_some_and(Lifetime::is_short)
-        }
-        _ => false,
-    };
-    entries.iter().any(|entry| match (&*entry.key.text, &entry.value.data) {
-        ("export", Data::Map(terms)) => terms.iter().any(is_new_term),
-        _ => false,
-    })
-}
-
 fn is_common(entry: &Entry) -> bool {
     &*entry.key.text == "hosts" || SITE_KEYS.contains(&&*entry.key.text)
 }
@@ -215,10 +199,6 @@ impl Reader<'_> {
 
         let span = find(entries, "name").map_or(item.span, |name| name.span);
         let what = What::Resource(kind);
-        self.note_needs(kind, entries);
-        if let Some(Data::Scalar { text, .. }) = find(entries, "state").map(|state| &state.data) {
-            self.needs_defaults |= fill::own_state(kind, text).is_some();
-        }
         let output = (kind.name() == OUTPUT).then(|| self.output_name(entries)).flatten();
         let is_special = |entry: &Entry| {
             let has_group =
@@ -233,7 +213,6 @@ impl Reader<'_> {
             let spec = fill::read_resource(kind, item, &mut self.sink);
             let (files, folder, sink) = (self.files, &self.frame.folder, &mut self.sink);
             let (mut spec, is_damaged) = spec?;
-            kind.add_needs(KnownFields::Read(&spec.fields), &mut self.needs);
             fill::build(kind, &mut spec, is_damaged, (files, folder)).for_each(|it| sink.add(it));
             spec.unsent_inputs(kind).into_iter().for_each(|it| sink.add(it));
             let expanded = Expanded::of(vec![Item::new(Made::Resource(spec))]);
@@ -247,38 +226,6 @@ impl Reader<'_> {
         };
         self.frame.outputs.iter_mut().for_each(|outputs| outputs.extend(output.clone()));
         Some(declaration)
-    }
-
-    /// An older agent rejects the whole site for such a declaration, even if it is for other hosts.
-    fn note_needs(&mut self, kind: &Kind, entries: &[Entry]) {
-        let is_set = |name: &str| entries.iter().any(|entry| &*entry.key.text == name);
-        kind.add_needs(KnownFields::Names(&is_set), &mut self.needs);
-        self.needs.extend(has_health_term(entries).then_some(Ability::Health));
-
-        let is_input =
-            |entry: &&Entry| INPUTS.contains(&&*entry.key.text) && &*entry.key.text != "template";
-        for Entry { value, .. } in entries.iter().filter(is_input) {
-            let paths = if let Data::List(items) = &value.data {
-                &items[..]
-            } else {
-                std::slice::from_ref(value)
-            };
-            if find(entries, "symlink").is_none()
-                && paths.iter().any(|path| self.is_below_files(path))
-            {
-                self.needs.insert(Ability::Tasks);
-            }
-        }
-    }
-
-    /// Whether a literal path names an input that is only below `files/`.
-    fn is_below_files(&self, path: &Node) -> bool {
-        let Data::Scalar { text, .. } = &path.data else { return false };
-        let text = kind::file::clean(text);
-        let has =
-            |below: &str| self.files.locate(&format!("{}{below}{text}", self.frame.folder)).is_ok();
-        let is_inside = !matches!(text.split('/').next(), Some("" | "." | ".."));
-        is_inside && !has_templates(path) && !has("") && has("files/")
     }
 
     fn output_name(&mut self, entries: &[Entry]) -> Option<String> {
@@ -316,7 +263,6 @@ impl Reader<'_> {
         };
         let (files, folder) = (self.files, &self.frame.folder);
         if !own(entries).any(|entry| is_open(&entry.key.text, &entry.value)) {
-            kind.add_needs(KnownFields::Read(&spec.fields), &mut self.needs);
             let found = fill::build(kind, &mut spec, is_damaged, (files, folder));
             return found.for_each(|found| self.sink.add(found));
         }
@@ -374,9 +320,6 @@ impl Reader<'_> {
     ) -> Form {
         let Data::Map(entries) = &value.data else { return self.form(value, &structure("set")) };
         self.note_undo_fields(entries);
-        if let Some(kind) = kind {
-            self.note_needs(kind, entries);
-        }
         let gathers = consumer == Consumer::Rule(Scope::Gather);
         let form = self.map(value.span, entries, |it, Entry { key, value }| {
             let name = &*key.text;
@@ -412,7 +355,6 @@ impl Reader<'_> {
         let other = format!("{folder}templates/{}", path.strip_prefix(folder)?);
         self.files.read(&other).ok()?;
         self.paths.remove(path);
-        self.needs_defaults = true;
         Some(other)
     }
 
@@ -493,7 +435,6 @@ impl Reader<'_> {
         let value = find(entries, "kind").filter(|value| self.is_literal("kind", value))?;
         let first = if let Data::List(items) = &value.data { items.first()? } else { value };
         let Data::Scalar { text, .. } = &first.data else { return None };
-        self.needs.extend(kind::find(text).and_then(|kind| kind.conduct.ability));
         if text == PUPPET {
             self.puppet.is_used = true;
             return kind::find(text);

@@ -327,18 +327,6 @@ impl Source {
         Ok(at + 1)
     }
 
-    /// Whether a literal end has a `*` that stands for several names.
-    pub(super) fn has_wildcard(&self) -> bool {
-        let links = self.open_declarations().flat_map(|(.., open)| &open.links);
-        let mut ends = links.flat_map(|(_, form)| form.items()).filter_map(Form::constant);
-        ends.any(|end| match Target::parse(&end, Span::default()) {
-            Ok(Target::Resource(id)) => {
-                id.name().contains('*') && self.ends.wildcard(&id).is_some()
-            }
-            _ => false,
-        })
-    }
-
     /// Reports the literal ends that no host can have.
     pub(super) fn check_ends(&self, sink: &mut Findings) {
         for declaration in self.roles.iter().flat_map(|role| &role.declarations) {

@@ -28,7 +28,6 @@ use crate::yaml::rules::rule;
 use crate::yaml::tree::node::{Data, Node};
 use crate::yaml::{habits, traps};
 use quorate_base::diag::{Diagnostic, Sources, Span, without_details};
-use quorate_base::facts::Ability;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, FullRule};
 use quorate_resources::graph::{Built, EdgeSpec, ResourceSpec};
@@ -51,8 +50,6 @@ pub(super) struct Expanded {
     pub(super) findings: Vec<Diagnostic>,
     /// Whether `if` has left out an item.
     pub(super) is_partial: bool,
-    /// See [`Findings::needs`].
-    pub(super) needs: BTreeSet<Ability>,
     /// The secrets that the fields contain.
     pub(super) secrets: BTreeSet<String>,
     /// The resources and rules with these secrets. `None` means all items.
@@ -149,7 +146,7 @@ pub(super) fn read_resource(
 }
 
 /// quorate's word for a `state` in the words of Ansible.
-pub(super) fn own_state(kind: &Kind, state: &str) -> Option<&'static str> {
+fn own_state(kind: &Kind, state: &str) -> Option<&'static str> {
     ansible_states(kind).iter().find(|(word, _)| *word == state).map(|(_, own)| *own)
 }
 
@@ -285,7 +282,6 @@ pub(super) fn expand(
         let mut filler = Filler::new(Context { scope, ..context }, work);
         let made = filler.item(declaration, open);
         let Filler { mut sink, links, taint, .. } = filler;
-        all.needs.extend(&sink.needs);
         work.warnings.drain(earlier..).for_each(|found| sink.add(found));
         let error = sink.found.iter().find(|found| found.is_error());
         let (made, links) = match (made, error) {
@@ -616,7 +612,6 @@ impl<'a> Filler<'a> {
         let filled = self.node(&open.form)?;
         let (has_failed, mut read) = (self.sink.errors > 0, Findings::expanded());
         let spec = read_resource(kind, &filled, &mut read);
-        self.sink.needs.extend(&read.needs);
         // A field whose template has failed is missing, which would cause further errors.
         self.add_about_fields(read.found.into_iter().filter(|_| !has_failed), open);
         let (mut spec, is_damaged) = spec?;
@@ -682,7 +677,6 @@ impl<'a> Filler<'a> {
         let filled = self.node(&open.form).filter(|_| self.sink.errors == 0)?;
         let mut read = Findings::expanded();
         let found = rule::read(kind::all(), at, &filled, &mut read);
-        self.sink.needs.extend(&read.needs);
         self.add_about_fields(read.found.into_iter(), open);
         let mut rule = found?;
         self.bindings.is_hidden = !self.taint.is_empty();

@@ -456,15 +456,6 @@ impl Reader<'_> {
             .into_iter()
             .for_each(|found| self.sink.add(found));
         for read in &template.reads {
-            // Older agents accept Ansible's name in a role's defaults, and if the site declares it.
-            let is_tolerated = read.bare.is_some()
-                && (read.is_optional
-                    || matches!(purpose.usage, Usage::Value)
-                    || self.variables.contains("ansible_facts"));
-            if read.root == "me" && read.keys == ["facts", facts::CODENAME] && !is_tolerated {
-                self.needs.insert(facts::Ability::Tasks);
-            }
-
             if let ("vars", [name, key, ..]) = (read.root.as_str(), &read.keys[..])
                 && key.parse::<i64>().is_err()
             {

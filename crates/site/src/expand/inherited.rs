@@ -108,7 +108,6 @@ impl RoleDefaults {
             let Some(variable) = inherit(reader, &name, roles) else { continue };
             needed.extend(variable.default.reads().into_iter().filter_map(variable_in).cloned());
             variables.insert(name, variable);
-            reader.needs_defaults = true;
         }
         for (name, span) in tested {
             if self.0.contains_key(&name) && !variables.contains_key(&name) {

@@ -79,7 +79,7 @@ pub use self::survey::SurveyFinding;
 pub use self::variables::OVERRIDE_KEYS;
 pub use self::walk::Memo;
 use quorate_base::diag::{Diagnostic, Sources, Span};
-use quorate_base::facts::{Ability, Facts, Needs};
+use quorate_base::facts::Facts;
 use quorate_base::ident::ResourceId;
 pub use quorate_base::secrets::age::SECRET_BYTES_MAX;
 use quorate_resources::graph::Program;
@@ -88,18 +88,6 @@ use quorate_template::matching::ThisHost;
 
 /// The kind whose resources provide `outputs.NAME`.
 pub const OUTPUT: &str = "output";
-
-/// The abilities for sites that no kind names. An agent publishes them with its facts.
-#[doc(hidden)]
-pub fn named_abilities() -> BTreeSet<String> {
-    let mut names = BTreeSet::new();
-    for ability in [secret_map::ABILITY, template_choice::ABILITY] {
-        if let Ability::Named(name) = ability {
-            names.insert(name.0.to_owned());
-        }
-    }
-    names
-}
 
 /// Whether the first key of a graph file is `language`. Reads only the start of the text.
 pub fn is_site(text: &str) -> bool {
@@ -173,10 +161,6 @@ pub struct Source {
     overrides: Vec<values::Override>,
     groups: hosts::Groups,
     host_terms: hosts::HostTerms,
-    /// Whether only an agent with [`Ability::Defaults`] can read the site.
-    needs_defaults: bool,
-    /// What its declarations need of an agent. A template can add more: see [`Memo::needs`].
-    needs: BTreeSet<Ability>,
     undo: undo_keys::SiteUndo,
     puppet: classes::SitePuppet,
     /// The first entry is the site itself.
@@ -306,25 +290,9 @@ impl Source {
         self.undo.confirms.unwrap_or_default()
     }
 
-    /// What an agent must be able to do for this site.
-    #[doc(hidden)]
-    pub fn needs(&self) -> Needs {
-        Needs {
-            language: self.language(),
-            abilities: self
-                .undo
-                .is_used
-                .then_some(Ability::Undo)
-                .into_iter()
-                .chain(self.undo.demands_consent.map(|_| Ability::Consent))
-                .chain(self.undo.confirms.map(|_| Ability::Confirm))
-                .chain(self.puppet.is_used.then_some(Ability::Puppet))
-                .chain(self.uses_mcl().then_some(Ability::Mcl))
-                .chain((self.needs_defaults || self.has_wildcard()).then_some(Ability::Defaults))
-                .chain(self.has_blocking_rule().then_some(Ability::Block))
-                .chain(self.needs.iter().copied())
-                .collect(),
-        }
+    /// Whether the site has a key or a field for undoing or validating.
+    pub fn has_undo_keys(&self) -> bool {
+        self.undo.is_used
     }
 
     /// The host names and patterns of each group.

@@ -18,7 +18,6 @@ use crate::yaml::program::graph_name;
 use crate::yaml::tree::node::{Data, Entry, Node};
 use crate::yaml::{self, TEXT_BYTES_MAX, expect, habits, scalar};
 use quorate_base::diag::{self, Diagnostic, Sources, Span};
-use quorate_base::facts::Ability;
 use quorate_base::facts::NEWEST_LANGUAGE;
 use quorate_base::spec::UndoWhen;
 use quorate_resources::kind::file::clean;
@@ -92,10 +91,6 @@ pub(super) struct Reader<'a> {
     /// Whether to search the files that `source` names for templates. Only a check takes that time.
     pub(super) reads_sources: bool,
     pub(super) host_terms: super::hosts::HostTerms,
-    /// Whether the site needs an agent with the ability `defaults`.
-    pub(super) needs_defaults: bool,
-    /// The other abilities that its keys and declarations need.
-    pub(super) needs: BTreeSet<Ability>,
     pub(super) undo: SiteUndo,
     pub(super) puppet: super::classes::SitePuppet,
     pub(super) roles: Vec<Arc<Role>>,
@@ -136,8 +131,6 @@ impl<'a> Reader<'a> {
             groups: Groups::new(),
             reads_sources: false,
             host_terms: Default::default(),
-            needs_defaults: false,
-            needs: BTreeSet::new(),
             undo: SiteUndo::default(),
             puppet: Default::default(),
             roles: vec![Arc::default()],
@@ -155,7 +148,7 @@ impl<'a> Reader<'a> {
         site: Option<(String, Variables, Vec<Override>)>,
         files: Arc<dyn Files>,
     ) -> Reading {
-        let Reader { host_terms, needs_defaults, needs, export_mistakes, .. } = self;
+        let Reader { host_terms, export_mistakes, .. } = self;
         let Reader { dialect, sources, mut sink, groups, undo, puppet, roles, paths, .. } = self;
         let sources = Arc::new(sources);
         let roles = Arc::<[Arc<Role>]>::from(roles);
@@ -173,9 +166,7 @@ impl<'a> Reader<'a> {
                 variables,
                 overrides,
                 groups,
-                needs: &needs | &sink.needs,
                 host_terms,
-                needs_defaults,
                 undo,
                 puppet,
                 roles,
@@ -254,7 +245,6 @@ impl Reader<'_> {
         if root.is_none()
             && let Some(indented) = yaml::tree::margin::indented(text)
         {
-            self.needs.insert(Ability::Tasks);
             let name = self.sources.locate(file).0.to_owned();
             let length = indented.len();
             let start = self.sources.add(&name, indented);
@@ -578,7 +568,6 @@ impl Reader<'_> {
             self.resources(kind, &mut role.declarations);
         }
         role.outputs = self.frame.outputs.clone().unwrap_or_default();
-        self.needs.extend(find(entries, ASSERT).map(|_| Ability::Tasks));
         for key in [ASSERT, "edges", "collect", "roles"] {
             let Some(list) = find(entries, key) else { continue };
             let shape = if key == "roles" { "of roles" } else { "of maps" };

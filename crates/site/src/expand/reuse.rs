@@ -14,7 +14,6 @@ use super::read::{Reader, Role};
 use super::{Files, Reading, Roles, Secret, Source};
 use crate::yaml::findings::FOUND_MAX;
 use quorate_base::diag::Span;
-use quorate_base::facts::Ability;
 use quorate_template::Dialect;
 
 /// A role contains spans, which count the bytes of all earlier files. So the files of each role
@@ -47,9 +46,6 @@ struct CompiledRole {
 /// What roles note for the whole site.
 #[derive(Clone)]
 struct SiteNotes {
-    needs: BTreeSet<Ability>,
-    needs_of_values: BTreeSet<Ability>,
-    needs_defaults: bool,
     uses_undo: bool,
     uses_puppet: bool,
     read_variables: BTreeSet<String>,
@@ -284,13 +280,11 @@ impl Reader<'_> {
     fn take_notes(&mut self) -> SiteNotes {
         // This names each field, so that nobody adds one without a look at this module.
         let Reader {
-            needs,
-            needs_defaults,
             read_variables,
             read_by_key,
             host_terms,
             paths,
-            sink,
+            sink: _,
             undo,
             puppet,
             // The role only reads these, or restores them.
@@ -312,9 +306,6 @@ impl Reader<'_> {
         } = self;
 
         SiteNotes {
-            needs: take(needs),
-            needs_of_values: take(&mut sink.needs),
-            needs_defaults: take(needs_defaults),
             uses_undo: take(&mut undo.is_used),
             uses_puppet: take(&mut puppet.is_used),
             read_variables: take(read_variables),
@@ -325,9 +316,6 @@ impl Reader<'_> {
     }
 
     fn add_notes(&mut self, mut notes: SiteNotes) {
-        self.needs.append(&mut notes.needs);
-        self.sink.needs.append(&mut notes.needs_of_values);
-        self.needs_defaults |= notes.needs_defaults;
         self.undo.is_used |= notes.uses_undo;
         self.puppet.is_used |= notes.uses_puppet;
         self.read_variables.append(&mut notes.read_variables);

@@ -43,17 +43,6 @@ impl Source {
         self.declarations().any(|declaration| matches!(declaration.what, What::Rule(_)))
     }
 
-    /// Whether a collect rule has the key `expect.block`.
-    #[doc(hidden)]
-    pub fn has_blocking_rule(&self) -> bool {
-        self.declarations().any(|declaration| match (&declaration.what, &declaration.body) {
-            (What::Rule(_), Body::Open(open)) => {
-                open.field("expect").is_some_and(|expect| field_of(expect, "block").is_some())
-            }
-            _ => false,
-        })
-    }
-
     /// A host for each name in `groups` and `hosts`, and two for each pattern and test of labels.
     #[doc(hidden)]
     pub fn sample_hosts(&self) -> SampleHosts {

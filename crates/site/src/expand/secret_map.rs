@@ -11,10 +11,7 @@ use super::values::{Action, Override, Variables};
 use super::{Secret, Source};
 use crate::yaml::parse_tree;
 use crate::yaml::tree::node::{Data, Node};
-use quorate_base::facts::Ability;
 use quorate_template::Value;
-
-pub(super) const ABILITY: Ability = Ability::named("secrets: MAP");
 
 /// What a secret holds.
 pub(super) enum SecretContent {
@@ -100,7 +97,6 @@ impl Reader<'_> {
                 || self.read_by_key.contains(&change.name)
             {
                 *content = SecretContent::Map(self.files.outline_of(secret));
-                self.needs.insert(ABILITY);
             }
         }
     }

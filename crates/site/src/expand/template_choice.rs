@@ -9,11 +9,8 @@ use super::form::{Form, Purpose, Shape, Usage};
 use super::read::Reader;
 use crate::yaml::tree::node::Node;
 use quorate_base::diag::{Diagnostic, nearest};
-use quorate_base::facts::Ability;
 use quorate_resources::kind::file::clean;
 use quorate_template::Origin;
-
-pub(super) const ABILITY: Ability = Ability::named("template: {{ NAME }}");
 
 /// How many directories deep the search for the files goes. A link may form a cycle.
 const DEPTH_MAX: usize = 8;
@@ -64,7 +61,6 @@ fn fixed_ends(name: &str) -> (&str, &str) {
 
 impl Reader<'_> {
     pub(super) fn template_choice(&mut self, value: &Node, purpose: &Purpose) -> Form {
-        self.needs.insert(ABILITY);
         let name = self.form(value, &Purpose::new("template", Usage::Structure));
 
         // A name without a directory must not mean all files of the site.

@@ -28,7 +28,7 @@ pub(super) struct SiteUndo {
     /// For the resources without a `gone` of their own, of a use or of a role.
     default: Option<UndoWhen>,
     forget: BTreeSet<String>,
-    /// Whether any file has a key that only an agent with the ability `undo` knows.
+    /// Whether any file has a key or a field for undoing or validating.
     pub(super) is_used: bool,
     /// Whether `undocmd` is `confirm`. `None` if the site lacks that key.
     pub(super) demands_consent: Option<bool>,

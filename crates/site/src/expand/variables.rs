@@ -93,10 +93,7 @@ impl Reader<'_> {
             Data::List(_) | Data::Map(_) => false,
         };
         let parts = match &value.data {
-            Data::List(items) if items.iter().any(is_path) => {
-                self.needs_defaults = true;
-                items.as_slice()
-            }
+            Data::List(items) if items.iter().any(is_path) => items.as_slice(),
             _ => std::slice::from_ref(value),
         };
         let parts: Vec<_> = parts.iter().map(|part| self.values_of_part(key, part)).collect();
@@ -189,7 +186,6 @@ impl Reader<'_> {
             let found = Diagnostic::error(span, "`params.name` is the `name` of the role's use");
             self.sink.add(found.with_help("remove this parameter"));
         }
-        self.needs_defaults = true;
     }
 
     /// Gives its error to each default that closes a cycle. Returns whether a cycle is left.
@@ -202,7 +198,6 @@ impl Reader<'_> {
                     return true;
                 }
             }
-            self.needs_defaults = true;
         }
         false
     }
@@ -214,12 +209,10 @@ impl Reader<'_> {
         for named in declared {
             let key = &named.entry.key;
             let (is_name, found) = self.quietly(|it| it.is_name(what, &key.text, key.span));
+            // A variables file may have names that no template can read. They are left out.
             if is_name || !named.has_own_file || self.dialect == Dialect::Site2 {
                 found.into_iter().for_each(|found| self.sink.add(found));
                 all.insert(named.name(), Variable::new(key.span, self.definition(root, named)));
-            } else {
-                // No template can read such a name.
-                self.needs_defaults = true;
             }
         }
         all
@@ -236,10 +229,7 @@ impl Reader<'_> {
         let mut definition = Definition { differences, ..Definition::new(form) };
         let error = findings.iter().find(|found| found.is_error());
         match named.mistake.as_ref().or(error) {
-            Some(mistake) => {
-                definition.spoil(mistake.clone());
-                self.needs_defaults = true;
-            }
+            Some(mistake) => definition.spoil(mistake.clone()),
             None => findings.into_iter().for_each(|warning| self.sink.add(warning)),
         }
         definition
@@ -313,9 +303,6 @@ impl Source {
     /// Reports the errors in the values that a declaration reads, also through other values. If
     /// another value or a branch may spare all hosts, the error is only a warning.
     pub(super) fn check_read_mistakes(&self, sink: &mut Findings) {
-        if !self.needs_defaults {
-            return;
-        }
         let mut changes: BTreeMap<&str, Vec<&Change>> = BTreeMap::new();
         for change in self.overrides.iter().flat_map(|from| &from.changes) {
             changes.entry(&change.name).or_default().push(change);

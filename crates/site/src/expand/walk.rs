@@ -14,7 +14,6 @@ use super::values::{HostValues, with_defaults};
 use super::{Expansion, Host, OUTPUT, Source, assemble, undo_keys};
 use crate::yaml::program::checks::Passed;
 use quorate_base::diag::{self, Diagnostic, Span};
-use quorate_base::facts::Ability;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::UndoPolicy;
 use quorate_resources::graph::{PackageOrder, ResourceSpec};
@@ -42,9 +41,6 @@ pub struct Memo {
     /// Terms of `groups` and `hosts` that count as matches, to see what a typo has caused.
     #[doc(hidden)]
     pub assumed_terms: Vec<String>,
-    /// What an agent needs to read the values that the last expansion has filled in.
-    #[doc(hidden)]
-    pub needs: BTreeSet<Ability>,
     /// The roles that the site itself has given the host in the last expansion, in their order.
     #[doc(hidden)]
     pub roles: Vec<String>,
@@ -162,10 +158,6 @@ impl Source {
             Ok(walk) => walk,
             Err(found) => return Expansion { findings: vec![found], ..Expansion::default() },
         };
-        memo.needs.clear();
-        for placed in &walk.placed {
-            memo.needs.extend(&placed.expanded.needs);
-        }
         memo.roles = walk.outer_roles();
         memo.groups = walk.values.groups.iter().map(|group| (*group).to_owned()).collect();
         let failures = super::assertions::failures(&walk);

@@ -10,7 +10,6 @@ use super::program::unsupported;
 use super::tree::node::{Data, Entry, Node};
 use super::{habits, scalar};
 use quorate_base::diag::{Diagnostic, Span, suggest};
-use quorate_base::facts::Ability;
 use quorate_resources::kind::{FieldDef, Kind};
 
 /// The entries of a map. For any other node, reports the error `{subject} must be a map {shape}`.
@@ -139,21 +138,12 @@ pub(crate) fn owned_list(
     }
 }
 
-/// Like [`Node::items`]. Older agents need the brackets.
-pub(crate) fn items<'a>(value: &'a Node, sink: &mut Findings) -> Option<Vec<&'a Node>> {
-    let items = value.items()?;
-    if value.text().is_some() {
-        sink.needs.insert(Ability::SingleItems);
-    }
-    Some(items)
-}
-
 /// A list of texts, or a single one.
 pub(crate) fn texts(subject: &str, value: &Node, sink: &mut Findings) -> Option<Vec<String>> {
     // With a comma, the author probably means several items. A name in brackets can have one.
     let is_several =
         value.text().is_some_and(|text| text.contains(',') && !text.contains(['[', '{']));
-    let Some(items) = items(value, sink).filter(|_| !is_several) else {
+    let Some(items) = value.items().filter(|_| !is_several) else {
         let message = format!("{subject} takes a list, not {}", value.what());
         sink.add(Diagnostic::error(value.span, message).with_help("write it as `[A, B]`"));
         return None;

@@ -1,11 +1,8 @@
 //! Collects the mistakes in a file, each with its position.
 
-use std::collections::BTreeSet;
-
 use super::tree::node::Key;
 use super::tree::syntax_errors;
 use quorate_base::diag::{Diagnostic, Span, suggest};
-use quorate_base::facts::Ability;
 use quorate_template::matching::Finding;
 
 /// The maximum number of messages to keep. With this limit, a file with many mistakes cannot fill
@@ -31,8 +28,6 @@ pub(crate) struct Findings {
     pub(crate) is_strict: bool,
     /// Whether the values come from a site, whose templates are already checked.
     pub(crate) is_expanded: bool,
-    /// What an agent needs to read the values in the notation that they had.
-    pub(crate) needs: BTreeSet<Ability>,
 }
 
 impl Findings {

@@ -3,12 +3,9 @@
 //! Unknown content is always an error. The file format comes from the configuration tool mgmt, but
 //! mgmt is less strict. It silently ignores misspelt keys, extra YAML documents and the key `meta`.
 
-use std::collections::BTreeSet;
-
 use std::rc::Rc;
 
 use quorate_base::diag::{self, Diagnostic};
-use quorate_base::facts::Ability;
 use quorate_base::spec::CollectRule;
 use quorate_resources::graph::Program;
 use quorate_resources::kind::{self, Kind};
@@ -64,13 +61,6 @@ pub(crate) fn parse_tree(text: &str) -> (Option<Rc<Node>>, Vec<Diagnostic>) {
 pub fn parse_with(kinds: &[&Kind], text: &str) -> (Option<Program>, Vec<Diagnostic>) {
     let (program, found, _) = read_with(kinds, text, &mut Findings::default(), |_| ());
     (program, found)
-}
-
-/// Like [`parse`], but also says what an agent needs to read the notation of the values.
-pub fn parse_for_deploy(text: &str) -> ((Option<Program>, Vec<Diagnostic>), BTreeSet<Ability>) {
-    let mut sink = Findings::default();
-    let (program, found, _) = read_with(kind::all(), text, &mut sink, |_| ());
-    ((program, found), sink.needs)
 }
 
 /// Like [`parse`], but a part of a template that can only fail is an error, not a warning.

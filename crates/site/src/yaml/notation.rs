@@ -1,8 +1,7 @@
 //! Reads the other ways to write a value, such as `5m` for a number of seconds.
 //!
-//! The field gets the number or the text that it has always had. So exports and records stay
-//! readable for older agents, and rewriting `300` as `5m` changes no resource. Only the file itself
-//! needs an agent with the ability `units` or `spellings`.
+//! The field gets the same number or text for each notation, so rewriting `300` as `5m` changes no
+//! resource.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +9,6 @@ use super::findings::Findings;
 use super::tree::node::{Data, Node};
 use super::{expect, scalar};
 use quorate_base::duration::{self, DurationError};
-use quorate_base::facts::Ability;
 use quorate_base::spec::Value;
 use quorate_resources::kind::{FieldDef, FieldType, Notation};
 
@@ -28,10 +26,9 @@ pub(super) fn field(field: &FieldDef, node: &Node, sink: &mut Findings) -> Optio
         (Notation::Seconds, _) => return time(name, node, Counts::Seconds, sink).map(Value::Int),
         (Notation::Duration, _) => {
             let text = scalar::text(name, node, sink)?;
-            return Some(Value::Str(duration_text(&text, sink)));
+            return Some(Value::Str(duration_text(&text)));
         }
         (Notation::Joined(separator), Data::List(_)) => {
-            sink.needs.insert(Ability::Units);
             return Some(Value::Str(expect::texts(name, node, sink)?.join(separator)));
         }
         // The value of a template is not known yet, so it cannot be split.
@@ -48,7 +45,6 @@ pub(super) fn field(field: &FieldDef, node: &Node, sink: &mut Findings) -> Optio
     if respelt.is_none() {
         return scalar::value(field.ty, name, node, sink);
     }
-    sink.needs.insert(Ability::Spellings);
     respelt
 }
 
@@ -103,15 +99,13 @@ fn options(items: Vec<&str>) -> Option<Value> {
 }
 
 /// The text of a duration with one unit. Any other text stays as it is.
-pub(crate) fn duration_text(text: &str, sink: &mut Findings) -> String {
-    let respelt = duration::respell(text);
-    sink.needs.extend(respelt.is_some().then_some(Ability::Spellings));
-    respelt.unwrap_or_else(|| text.to_owned())
+pub(crate) fn duration_text(text: &str) -> String {
+    duration::respell(text).unwrap_or_else(|| text.to_owned())
 }
 
 /// Reads a bare number, or converts a duration to such a number.
 pub(crate) fn time(name: &str, node: &Node, counts: Counts, sink: &mut Findings) -> Option<i64> {
-    let text = &duration_text(node.text().unwrap_or_default(), sink);
+    let text = &duration_text(node.text().unwrap_or_default());
     // A number with a mistake, such as `08`, has a hint of its own.
     if scalar::whole(text) != Err(None) {
         return scalar::integer(name, node, sink);
@@ -131,23 +125,20 @@ pub(crate) fn time(name: &str, node: &Node, counts: Counts, sink: &mut Findings)
             return scalar::refuse(name, "a duration", node, Some(&why.to_string()), sink);
         }
     };
-    sink.needs.insert(Ability::Units);
     Some(count)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::yaml::parse_for_deploy;
+    use crate::yaml::parse;
 
-    /// Puts `new` and `old` in the place of `@`. Only the first may need an ability.
-    fn assert_same(kind: &str, keys: &str, [new, old]: [&str; 2], ability: Ability) {
+    /// Puts `new` and `old` in the place of `@`.
+    fn assert_same(kind: &str, keys: &str, [new, old]: [&str; 2]) {
         let name = if kind == "mount" { "/a" } else { "a" };
-        let [new, old] = [(new, true), (old, false)].map(|(value, is_new)| {
+        let [new, old] = [new, old].map(|value| {
             let keys = keys.replace('@', value);
             let text = format!("graph: g\nresources: {{{kind}: [{{name: {name}, {keys}}}]}}");
-            let ((program, found), needs) = parse_for_deploy(&text);
-            assert_eq!(needs.contains(&ability), is_new, "{text}");
+            let (program, found) = parse(&text);
             let spec = program.unwrap_or_else(|| panic!("{found:?}")).resources.remove(0);
             (spec.fields, spec.meta, spec.export)
         });
@@ -169,7 +160,7 @@ mod tests {
             ("probe", "url: 'http://a', status: @", "[200, 301]", "'200,301'"),
             ("repository", "state: absent, components: @", "[main, contrib]", "main contrib"),
         ] {
-            assert_same(kind, keys, [new, old], Ability::Units);
+            assert_same(kind, keys, [new, old]);
         }
     }
 
@@ -193,7 +184,7 @@ mod tests {
             ("mount", mount, "[ro, size=1G]", "{ro: true, size: 1G}"),
             ("mount", mount, r#"'ro,context="a,b"'"#, r#"{ro: true, context: '"a,b"'}"#),
         ] {
-            assert_same(kind, keys, [new, old], Ability::Spellings);
+            assert_same(kind, keys, [new, old]);
         }
     }
 
@@ -207,8 +198,7 @@ mod tests {
             "mount: [{name: /a, device: a, options: 'noexec,exec'}]",
             "mount: [{name: /a, device: a, options: 'x=1,x=2'}]",
         ] {
-            let ((program, _), _) =
-                parse_for_deploy(&format!("graph: g\nresources: {{{resource}}}"));
+            let (program, _) = parse(&format!("graph: g\nresources: {{{resource}}}"));
             assert!(program.is_none(), "{resource}");
         }
     }

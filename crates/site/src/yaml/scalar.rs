@@ -11,7 +11,7 @@ use super::{habits, notation};
 use crate::yaml::findings::Findings;
 use quorate_base::diag::Diagnostic;
 use quorate_base::spec::Value;
-use quorate_resources::kind::{Ability, FieldDef, FieldType};
+use quorate_resources::kind::{FieldDef, FieldType};
 
 /// Reads the value of the field `name`. Returns `None` if the value is null, so that the field gets
 /// its default. For an invalid value, reports an error and also returns `None`.
@@ -88,21 +88,10 @@ fn doubt(name: &str, text: &str, node: &Node, sink: &mut Findings) {
 
 /// A boolean in one of the spellings of YAML 1.1.
 pub(crate) fn boolean(name: &str, node: &Node, sink: &mut Findings) -> Option<bool> {
-    let found = match &node.data {
-        Data::Scalar { text, .. } => truth(text),
-        _ => None,
-    };
-    match (&node.data, found) {
-        (Data::Scalar { plain: true, .. }, Some(found)) => Some(found),
-        (_, Some(found)) => quoted(found, sink),
-        (_, None) => refuse(name, "true or false", node, None, sink),
+    match node.text().and_then(truth) {
+        Some(found) => Some(found),
+        None => refuse(name, "true or false", node, None, sink),
     }
-}
-
-/// Accepts a number or a boolean in quotes, which older agents refuse.
-fn quoted<T>(value: T, sink: &mut Findings) -> Option<T> {
-    sink.needs.insert(Ability::Spellings);
-    Some(value)
 }
 
 fn truth(text: &str) -> Option<bool> {
@@ -134,7 +123,7 @@ pub(crate) fn integer_or(
     match &node.data {
         Data::Scalar { text, plain } => match (whole(text), plain) {
             (Ok(number), true) => Some(number),
-            (Ok(number), false) if number.to_string() == *text => quoted(number, sink),
+            (Ok(number), false) if number.to_string() == *text => Some(number),
             (Ok(_), false) => refuse(name, wanted, node, Some("remove the quotes"), sink),
             (Err(help), _) => refuse(name, wanted, node, help.or(otherwise), sink),
         },
@@ -183,7 +172,7 @@ pub(crate) fn rate(name: &str, node: &Node, sink: &mut Findings) -> Option<f64> 
     match &node.data {
         Data::Scalar { text, plain } => match (real(text), plain) {
             (Some(number), true) if number > 0.0 => Some(number),
-            (Some(number), false) if number > 0.0 => quoted(number, sink),
+            (Some(number), false) if number > 0.0 => Some(number),
             _ => refuse(name, wanted, node, None, sink),
         },
         _ => refuse(name, wanted, node, None, sink),

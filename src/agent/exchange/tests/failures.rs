@@ -128,7 +128,7 @@ async fn restored_store_with_a_higher_revision_is_doubted() {
     shows(&two, &["h1 a new"]).await;
     two.stop(false).await;
 
-    let restored = Site { store: Arc::default(), folder: site.folder };
+    let restored = Site { store: Arc::default(), ..site };
     let one = restored.start_in("restored", "h1", false);
     one.publish.send_replace(Some(vec![published("a", "old")]));
     shows(&one, &["h1 a old"]).await;

@@ -80,7 +80,6 @@ impl HostAnswers {
 fn reason(why: NoAnswer) -> String {
     match why {
         NoAnswer::Offline(_) => "it is offline".to_owned(),
-        NoAnswer::TooOld => "its agent is too old to answer".to_owned(),
         NoAnswer::Unwilling => "it takes no questions".to_owned(),
         NoAnswer::Late => "it has not answered in time".to_owned(),
         NoAnswer::Failed(text) => plain(&text),

@@ -31,7 +31,6 @@ use crate::fleet::findings::{Findings, Mistake};
 use crate::fleet::known::{Known, read_directory};
 use quorate_base::collections::CollectMap as _;
 use quorate_base::diag::Diagnostic;
-use quorate_base::facts::Ability;
 use quorate_base::ident::{HostName, ResourceId, shown_up_to};
 use quorate_base::spec::{Fields, UndoWhen};
 use quorate_base::store::Store;
@@ -95,8 +94,6 @@ pub(crate) struct Checked {
     confirming: BTreeSet<HostName>,
     /// The users and keys that each host gains, until the earlier deploys are searched for them.
     new_access: BTreeMap<HostName, NewAccess>,
-    /// The hosts that have an `undocmd`, and whose agents cannot hold such an undo.
-    older_agents: Vec<HostName>,
     /// The hosts whose site stops demanding consent, with the key that it loses.
     unguarded: BTreeMap<HostName, &'static str>,
     /// What the undo of a resource destroys or stops, in plain words.
@@ -135,25 +132,18 @@ impl Checked {
         old: &Part,
         new: Option<&Part>,
         is_rollback: bool,
-        known: &Known,
     ) -> Vec<ResourceChange> {
-        let facts = known.facts.get(host);
-        let is_older = !facts.is_some_and(|it| it.abilities.contains(&Ability::Consent));
-        let fates = undos::of(old, new, is_rollback, is_older);
+        let fates = undos::of(old, new, is_rollback);
         self.leaves_undoing_site |= old.undo.resources.values().any(|it| it.when > UndoWhen::Never);
         let drops_demand =
             old.undo.demands_consent && new.is_some_and(|it| !it.undo.demands_consent);
         if drops_demand && new.is_some_and(Part::may_run_undocmd) {
             self.unguarded.insert(host.clone(), "undocmd: confirm");
         }
-        if is_older && old.may_run_undocmd() {
-            self.older_agents.push(host.clone());
-        }
 
         let mut due = Vec::new();
         for fate in &fates {
-            // If it is unclear whether an agent holds an undo, the user must expect the worst.
-            let new = new.filter(|_| !is_rollback && !is_older);
+            let new = new.filter(|_| !is_rollback);
             if let Some(why) = new.and_then(|new| undos::hold(old, new, &fate.id)) {
                 self.held.entry(host.clone()).or_default().insert(fate.id.clone(), why.to_owned());
             } else {
@@ -180,13 +170,6 @@ impl Checked {
     }
 
     fn warn_about_consent(&mut self) {
-        if !self.older_agents.is_empty() {
-            self.warnings += &format!(
-                "warning: the agent on {} is too old to hold an `undocmd` that nobody has seen; \
-                 see `quorate host upgrade`\n",
-                names(&self.older_agents)
-            );
-        }
         let keys = self.unguarded.iter().map(|(host, key)| (host.to_string(), key.to_string()));
         for (hosts, key) in grouped(keys) {
             self.warnings += &format!(
@@ -368,7 +351,7 @@ fn compare(
         let me = ThisHost { labels: known.site.labels(host), ..ThisHost::new(host.clone()) };
         match parts.of_host(host) {
             Some(part) => {
-                let reviewed = parts.review(part, &me, known);
+                let reviewed = parts.review(part, &me);
                 found.add(Some(host), &part.sources, part.findings.iter().chain(&reviewed));
             }
             None => emptied.extend(part(before, host).map(|_| host.clone())),
@@ -404,7 +387,7 @@ fn compare(
         let [old, new] = [before, after].map(|id| deploys.get(&id?)?.of_host(&host));
         let fates = old
             .filter(|_| is_target)
-            .map(|old| checked.note_undos(&host, old, new, change.new.is_none(), known))
+            .map(|old| checked.note_undos(&host, old, new, change.new.is_none()))
             .unwrap_or_default();
         if let Some(new) = new.filter(|_| is_target) {
             forgotten.add(old, new);
@@ -461,10 +444,7 @@ fn compare(
     }
     (checked.mistakes, checked.report) = found.report(Diagnostic::is_error);
     if let Some((id, source)) = change.new {
-        checked.records = deploys[&id]
-            .sites
-            .values()
-            .any(|it| it.confirms() || it.needs().abilities.contains(&Ability::Undo));
+        checked.records = deploys[&id].sites.values().any(|it| it.confirms() || it.has_undo_keys());
         checked.warnings = found.report(|one| !one.is_error()).1;
         checked.warnings += &warnings::of(&deploys[&id], &source.private, known);
         checked.warnings += &forgotten.warnings();

@@ -6,20 +6,16 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use super::parallel;
 use crate::agent::graph_file::read;
-use crate::fleet::deploy::names;
 use crate::fleet::deploy::source::shown_path;
 use crate::fleet::findings::{diagnostics, template_of};
 use crate::fleet::known::Known;
 use quorate_base::diag::{Diagnostic, Sources, Span};
-use quorate_base::facts::{Ability, Needs};
 use quorate_base::ident::{HostName, ResourceId};
-use quorate_base::spec::{FullRule, HostSelector, UndoPolicy, UndoWhen, Value};
+use quorate_base::spec::{UndoPolicy, UndoWhen, Value};
 use quorate_exchange::deploy::preview::Inputs;
 use quorate_exchange::deploy::{DeployedFiles, Directory, Input};
 use quorate_resources::graph::{Program, ResourceSpec};
 use quorate_resources::kind::file::template;
-use quorate_resources::kind::value::VALUE;
-use quorate_resources::kind::{self, KnownFields};
 use quorate_site::expand::mcl::Mode;
 use quorate_site::expand::{Expansion, Files, Memo, Roles, Source, is_site};
 use quorate_site::yaml;
@@ -40,8 +36,6 @@ pub(super) struct Part {
     pub(super) program: Option<Arc<Program>>,
     pub(super) findings: Vec<Diagnostic>,
     pub(super) undo: Arc<UndoPolicy>,
-    /// What the notation of the values needs. The program has only the converted values.
-    notation_needs: BTreeSet<Ability>,
 }
 
 /// The graph files of a directory, and the input files that they refer to.
@@ -107,80 +101,14 @@ impl Files for LocalFiles {
     }
 }
 
-/// The error for a host whose agent cannot run a graph file. A host that has never reported
-/// anything gets none.
-fn too_old(needs: &Needs, host: &HostName, known: &Known) -> Option<Diagnostic> {
-    let facts = known.facts.get(host);
-    let lack =
-        needs.lack(facts).filter(|_| facts.is_some() || known.hosts[host].record.is_some())?;
-    let found = Diagnostic::error(FIRST_LINE, format!("the agent on this host {lack}"));
-    Some(found.with_help("upgrade it and the voters, or select other hosts with --on"))
-}
-
-/// The error for a sealed `value` whose recipients would reject it.
-fn too_old_recipients(resource: &ResourceSpec, known: &Known) -> Option<Diagnostic> {
-    let terms = &resource.export.as_ref()?.terms;
-    let HostSelector::Names(recipients) = &terms.to else { return None };
-    if resource.id.kind() != VALUE || terms.seal.is_empty() {
-        return None;
-    }
-    let needs = Needs { abilities: [Ability::SecretValues].into(), ..Needs::default() };
-    let is_too_old = |host: &HostName| {
-        let facts = known.facts.get(host);
-        let has_reported =
-            facts.is_some() || known.hosts.get(host).is_some_and(|it| it.record.is_some());
-        has_reported && needs.lack(facts).is_some()
-    };
-    let hosts = recipients.iter().filter_map(|name| HostName::parse(name).ok());
-    let too_old: Vec<HostName> = hosts.filter(is_too_old).collect();
-    if too_old.is_empty() {
-        return None;
-    }
-    let hosts = names(&too_old);
-    let message = format!("{}: the agent on {hosts} is too old for a sealed `value`", resource.id);
-    let help = "upgrade each recipient first, or seal the `content` of a `file`";
-    Some(Diagnostic::error(resource.span, message).with_help(help))
-}
-
-/// What an agent needs for the fields of a program.
-fn needs_of(program: &Program) -> Needs {
-    let mut abilities = BTreeSet::new();
-    for resource in &program.resources {
-        if let Some(kind) = kind::find(resource.id.kind()) {
-            kind.add_needs(KnownFields::Used(&resource.fields), &mut abilities);
-        }
-        let terms = resource.export.as_ref().map(|export| &export.terms);
-        if terms.is_some_and(|terms| terms.health().is_some() || terms.lifetime.is_short()) {
-            abilities.insert(Ability::Health);
-        }
-    }
-
-    for rule in program.full_rules() {
-        let collected = rule.kinds.iter().map(|kind| (kind.as_str(), &rule.set));
-        let gathered = rule.gather.as_ref().map(|gather| (gather.id.kind(), &gather.fields));
-        for (kind, fields) in collected.chain(gathered) {
-            let Some(kind) = kind::find(kind) else { continue };
-            // The values of a rule are templates, so only its names count.
-            kind.add_needs(KnownFields::Names(&|name| fields.contains_key(name)), &mut abilities);
-        }
-        abilities.extend(rule.set.contains_key(FullRule::BLOCK).then_some(Ability::Block));
-    }
-    Needs { abilities, ..Needs::default() }
-}
-
 /// Expands a site for a host. Without facts, the result would be a guess.
 fn expand(source: &Source, memo: &mut Memo, host: &HostName, known: &Known) -> Expansion {
-    let found = match too_old(&source.needs(), host, known) {
-        Some(found) => found,
-        None if known.facts.contains_key(host) => {
-            memo.mcl.mode = Mode::Plan;
-            return known.preview(host, |host| source.for_host(host, memo));
-        }
-        None => {
-            let message = "this host has not reported its facts, so the site is not checked for it";
-            Diagnostic::warning(FIRST_LINE, message)
-        }
-    };
+    if known.facts.contains_key(host) {
+        memo.mcl.mode = Mode::Plan;
+        return known.preview(host, |host| source.for_host(host, memo));
+    }
+    let message = "this host has not reported its facts, so the site is not checked for it";
+    let found = Diagnostic::warning(FIRST_LINE, message);
     Expansion { findings: vec![found], ..Expansion::default() }
 }
 
@@ -216,7 +144,6 @@ impl Parts {
             hosts.iter().filter_map(|host| directory.graph_file(host)).collect();
         for name in names {
             let bytes = directory.read(name).unwrap_or_default().to_vec();
-            let mut notation_needs = BTreeSet::new();
             let (sources, program, findings) = match read::text(Path::new(name), bytes) {
                 Ok(text) if is_site(&text) => {
                     let reading = Source::read(name, text, site_files.clone(), Roles::Used);
@@ -224,8 +151,7 @@ impl Parts {
                     (reading.sources, None, reading.findings)
                 }
                 Ok(text) => {
-                    let parsed;
-                    (parsed, notation_needs) = yaml::parse_for_deploy(&text);
+                    let parsed = yaml::parse(&text);
                     let (program, found) = read::locate(parsed, &|it| deployed.locate(it));
                     (Arc::new(Sources::of(name, text)), program.map(Arc::new), found)
                 }
@@ -238,14 +164,7 @@ impl Parts {
             };
             files.insert(
                 name.to_owned(),
-                Part {
-                    name: name.to_owned(),
-                    sources,
-                    program,
-                    findings,
-                    undo: Arc::default(),
-                    notation_needs,
-                },
+                Part { name: name.to_owned(), sources, program, findings, undo: Arc::default() },
             );
         }
         let mut expanded = BTreeMap::new();
@@ -258,10 +177,8 @@ impl Parts {
                 let Expansion { program, findings, .. } = expand(source, memo, host, known);
                 let (name, sources) = (name.clone(), source.sources().clone());
                 let findings = [&files[&name].findings[..], &findings].concat();
-                let notation_needs =
-                    if program.is_some() { memo.needs.clone() } else { BTreeSet::new() };
                 let undo = memo.undo.clone();
-                (host.clone(), Part { name, sources, program, findings, undo, notation_needs })
+                (host.clone(), Part { name, sources, program, findings, undo })
             }));
         }
         let (inputs, origins) =
@@ -293,15 +210,12 @@ impl Parts {
         all
     }
 
-    /// Finds the mistakes in the input files that a host uses, and fields that are too new for it.
-    pub(super) fn review(&self, part: &Part, me: &ThisHost, known: &Known) -> Vec<Diagnostic> {
+    /// Finds the mistakes in the input files that a host uses.
+    pub(super) fn review(&self, part: &Part, me: &ThisHost) -> Vec<Diagnostic> {
         let resources = part.program.iter().flat_map(|program| &program.resources);
-        let mut needs = part.program.as_deref().map(needs_of).unwrap_or_default();
-        needs.abilities.extend(&part.notation_needs);
-        let mut found = Vec::from_iter(too_old(&needs, &me.host, known));
+        let mut found = Vec::new();
         for resource in resources.filter(|one| one.exists_on(me)) {
             found.extend(self.wrong_type(resource));
-            found.extend(too_old_recipients(resource, known));
             let warning =
                 |text| Diagnostic::warning(resource.span, format!("{}: {text}", resource.id));
             found.extend(resource.export_surprises(me).into_iter().map(warning));

@@ -12,13 +12,7 @@ use quorate_resources::kind::ledger;
 use quorate_resources::undo::Coverage;
 
 /// The resources of `before` with a part that `after` does not claim, each with its fate.
-/// `is_older` says that the host's agent lacks the ability `consent`.
-pub(super) fn of(
-    before: &Part,
-    after: Option<&Part>,
-    is_rollback: bool,
-    is_older: bool,
-) -> Vec<ResourceChange> {
+pub(super) fn of(before: &Part, after: Option<&Part>, is_rollback: bool) -> Vec<ResourceChange> {
     let Some(old) =
         before.program.as_ref().filter(|_| is_rollback || !before.undo.resources.is_empty())
     else {
@@ -28,10 +22,7 @@ pub(super) fn of(
     let Some(new) = after.map_or(Some(&nothing), |part| part.program.as_deref()) else {
         return Vec::new();
     };
-    let mut coverage = Coverage::of_program(new);
-    if is_older {
-        coverage.ignore_creates();
-    }
+    let coverage = Coverage::of_program(new);
     let leaving = coverage.left_of(old).into_iter();
     let fates = leaving
         .filter(|it| ledger::of(it.id.kind()).is_some_and(|undo| undo.acts(&it.fields)))

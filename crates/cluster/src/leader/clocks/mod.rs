@@ -9,7 +9,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use super::decide::{DecisionInput, Learner, RemovalReason, SpareHost, UnusableReason, Voter};
-use super::eligible::{self, Excluded};
+use super::eligible;
 use crate::etcd::flags::{self, Version};
 use crate::records::keys::VolunteerRecord;
 use crate::time::LONGEST_ABSENCE;
@@ -244,7 +244,6 @@ impl Clocks {
             fails: quarantine.map_or(0, |kept| kept.record.fails),
             since: record.since,
             barred: eligible::may_not_join(&seen.records.site, host)
-                .or(is_older(seen, host).then_some(Excluded::Older))
                 .map(UnusableReason::Excluded)
                 .or(failed)
                 .or(rests.then_some(UnusableReason::Resting))
@@ -274,13 +273,6 @@ impl Clocks {
             self.records.entry(revision).or_insert(now);
         }
     }
-}
-
-/// Whether the agent of `host` is too old for this cluster. This is the case if the cluster
-/// requires member certificates and the agent does not support them.
-fn is_older(seen: &Topology, host: &str) -> bool {
-    let asks = seen.records.hosts.values().any(|one| one.record.members_only);
-    asks && seen.agent(host).is_some_and(|agent| agent.key.is_empty())
 }
 
 /// Whether the host's state directory was replaced after the host started this etcd member.

@@ -73,7 +73,6 @@ pub(crate) fn agent(host: &str) -> (String, Versioned<HostRecord>) {
         version: String::new(),
         etcd: None,
         key: String::new(),
-        optional_digests: true,
         lacks_restore_tool: false,
         members_only: false,
         trust: None,

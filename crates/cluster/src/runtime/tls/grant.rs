@@ -201,23 +201,10 @@ pub(super) async fn is_member(agent: &Context, host: &str, key: &str) -> Result<
     if members.iter().any(|member| note(member.id).is_some_and(ours)) {
         return Ok(());
     }
-    let refused = || JoinRefusal::NoMember { host: host.into() };
-    let open = members.iter().find(|one| host_of(&one.name) == host && note(one.id).is_none());
-    let Some(open) = open else { return Err(refused().into()) };
-    let claim = agent.store.get(&PerHost::Host.of(host)).await?;
-    let claim: Option<HostRecord> = claim.and_then(|entry| keys::read(&entry.value));
-    if claim.is_some_and(|claim| !claim.key.is_empty()) {
-        return Err(unable(
-            "the cluster has not recorded the public key of the requesting member yet",
-        ));
+    if !members.iter().any(|one| host_of(&one.name) == host && note(one.id).is_none()) {
+        return Err(JoinRefusal::NoMember { host: host.into() }.into());
     }
-    // The store has no public key for this host. That is normal if the host runs an older quorate
-    // version. Accept the host only if its etcd member is running.
-    let url = open.client.first().ok_or_else(refused)?;
-    match agent.rpc.probe(url).await {
-        Some(probe) if probe.member == open.id => Ok(()),
-        _ => Err(refused().into()),
-    }
+    Err(unable("the cluster has not recorded the public key of the requesting member yet"))
 }
 
 /// Adds `key`, the hash of a public key, to the [`IssuedRecord`] of `host` in the store. Call this

@@ -274,11 +274,7 @@ impl BackwardRollout {
             shifts: &plan.shifts,
             reversed: self.order_to_reverse(context),
         };
-        let order = rollback::order(&wanted, returning, &broken, hosts);
-        if !order.too_old.is_empty() {
-            context.report(RolloutProgress::TooOldToWait(order.too_old));
-        }
-        order.steps
+        rollback::order(&wanted, returning, &broken, hosts)
     }
 
     /// Fails unless each host gets the deploy that it had. The operator wants to return to `to`.

@@ -88,8 +88,8 @@ impl CollectorHistory {
             // Nobody knows any more what an interrupted step has withdrawn.
             let may_have_lost =
                 step.before.is_none() && self.plan.contains_key(name) && collects(host);
-            // An older agent reports no topics.
-            let planned = self.plan.get(name).filter(|_| host.topics().is_none());
+            // A host that has not reported yet is judged by the plan.
+            let planned = self.plan.get(name).filter(|_| host.record.is_none());
             let forecast = step.forecasts.get(name).or(planned);
             may_have_lost || collectors::is_affected(host, forecast, &changed)
         });

@@ -188,8 +188,6 @@ pub enum RolloutProgress {
     NoDeployLeft,
     /// The rollback of the deploy with this number returns to a broken one.
     ReturnsToBroken(u64, BrokenTarget),
-    /// These hosts cannot wait for their step of a rollback.
-    TooOldToWait(Vec<HostName>),
     /// The rollback of a failed step begins, and asks for no consent to these changes.
     TurningBack(Harms),
     MarkedRolledBack(Vec<u64>),

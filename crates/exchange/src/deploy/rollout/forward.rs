@@ -211,13 +211,6 @@ impl ForwardRollout {
             context.report(RolloutProgress::Untried(untried));
         }
 
-        for (host, forecast) in &self.plan.collectors {
-            if context.cluster.hosts[host].absence() == Some(Absence::TooOld)
-                && let Some(wait) = forecast.interest.longest_wait()
-            {
-                self.expected.rule_waits.insert(host.clone(), wait);
-            }
-        }
         self.collectors = CollectorHistory::new(std::mem::take(&mut self.plan.collectors));
         Ok(Some(CollectorWait::survey(&context.cluster.hosts, begun.as_ref())))
     }

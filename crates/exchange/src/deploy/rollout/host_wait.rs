@@ -334,8 +334,7 @@ impl HostWait {
                 return None;
             }
             if matches!(state, HostState::Busy(_)) {
-                let predicted = self.expected.rule_waits.get(name).copied();
-                longest = longest.max(self.hosts[name].rule_wait().or(predicted));
+                longest = longest.max(self.hosts[name].rule_wait());
             }
         }
         longest

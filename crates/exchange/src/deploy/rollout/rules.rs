@@ -129,8 +129,6 @@ pub struct Expectation {
     pub not_awaited: BTreeSet<HostName>,
     /// The hosts on which a rule with `block` cannot get its exports in this step.
     pub may_block: BTreeSet<HostName>,
-    /// The longest `wait` of a rule on each host whose agent is too old to report it.
-    pub rule_waits: BTreeMap<HostName, Duration>,
     /// The longest `timeout` among the probes of each host.
     pub probe_timeouts: BTreeMap<HostName, Duration>,
 }

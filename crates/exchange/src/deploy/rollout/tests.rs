@@ -1,6 +1,6 @@
 //! Runs the machine against a small model of a cluster, in which deploy 2 is the new or bad one.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -183,9 +183,8 @@ impl Model {
             let service = ServiceReport { stopped_deploys: [2].into(), ..Default::default() };
             record.turns = Some(TurnReport { services: vec![service], ..TurnReport::default() });
         }
-        record.collects = Some(BTreeSet::new());
         if habit.collects() {
-            record.collects = Some([address(name).slot().to_string()].into());
+            record.collects = [address(name).slot().to_string()].into();
             let has_new_exports = self.habits.keys().any(|host| self.runs(host) == Some(2));
             let fails = habit == Habit::Limps || (habit == Habit::Chokes && has_new_exports);
             let request = self.log.len() as i64;

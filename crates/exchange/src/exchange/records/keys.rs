@@ -142,11 +142,6 @@ pub fn convergence_of(key: &str) -> Option<HostName> {
     host(key.strip_prefix(PREFIX)?.strip_prefix(CONVERGENCE)?.strip_prefix('/')?)
 }
 
-/// The key that exists while all programs accept reports of convergence without a digest.
-pub fn optional_digests() -> String {
-    format!("{PREFIX}optional-digests")
-}
-
 /// The prefix under which all hosts publish their public encryption keys.
 pub fn seal_keys_prefix() -> String {
     format!("{PREFIX}{SEAL}/")

@@ -26,7 +26,6 @@ const FOREIGN_FIELDS: &[(&str, &str)] =
 
 const CONDUCT: Conduct = Conduct {
     power: Power::Powerful,
-    ability: None,
     retries: |_| Some(Pace::Quick),
     harm: Harm::NONE,
     runs_in_container: true,

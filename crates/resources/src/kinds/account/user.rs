@@ -10,8 +10,8 @@ use super::database::{Database, GROUP, PASSWD, SHADOW};
 use super::{check_name, is_present, number, watch};
 use crate::kind::fields::Reader;
 use crate::kind::{
-    Ability, Conduct, Context, FieldDef, FieldError, Harm, Kind, Name, Notation, Outcome, Pace,
-    Power, Relations, Resource, Stake, Watch,
+    Conduct, Context, FieldDef, FieldError, Harm, Kind, Name, Notation, Outcome, Pace, Power,
+    Relations, Resource, Stake, Watch,
 };
 use crate::machine::atomic_write::{blocking, explain, state_file, write_state};
 use quorate_base::ident::ResourceId;
@@ -25,8 +25,7 @@ const FIELDS: &[FieldDef] = &[
     FieldDef::text("homedir", "absolute path of the home directory").also_called("home"),
     FieldDef::flag("system", "create an account for a service: a low uid, and no home directory"),
     FieldDef::text("password", "a hash from `openssl passwd -6`, or `!` for no password login"),
-    FieldDef::flag("once", "set `password` only for a new account, so that the user can change it")
-        .since(Ability::named("user.once")),
+    FieldDef::flag("once", "set `password` only for a new account, so that the user can change it"),
     FieldDef::text("comment", "the full name or purpose of the user").also_called("fullname"),
     FieldDef::int("uid", "the user's number; default: the system chooses one"),
     FieldDef::text("group", "the primary group; default for a new user: one with the user's name"),
@@ -55,7 +54,6 @@ const FOREIGN_FIELDS: &[(&str, &str)] = &[
 
 const CONDUCT: Conduct = Conduct {
     power: Power::Powerful,
-    ability: None,
     retries: |_| Some(Pace::Quick),
     harm: Harm {
         stake: Some(Stake::Account),

@@ -62,7 +62,6 @@ const FIELDS: &[FieldDef] = &[
 
 const CONDUCT: Conduct = Conduct {
     power: Power::Powerful,
-    ability: None,
     retries: |_| Some(Pace::Quick),
     harm: Harm { stake: Some(Stake::Key), ..Harm::NONE },
     runs_in_container: true,

@@ -10,7 +10,7 @@ use nix::sys::signal::Signal;
 use super::guard::Equals;
 use super::{Fallback, Settings};
 use crate::kind::fields::Reader;
-use crate::kind::{Ability, FieldDef, FieldError, FieldType, restart_lock};
+use crate::kind::{FieldDef, FieldError, FieldType, restart_lock};
 use crate::machine::process::{Limits, Line, OUTPUT_MAX};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
@@ -53,8 +53,7 @@ pub(super) const FIELDS: &[FieldDef] = &[
     FieldDef::text("sig", "the signal that a command gets before it is killed; default: `SIGTERM`"),
     FieldDef::text("user", "run all commands as this user (name or ID); needs root")
         .also_called("become_user runas run_as owner"),
-    FieldDef::flag("supplementary_groups", "also give the commands the other groups of `user`")
-        .since(Ability::Tasks),
+    FieldDef::flag("supplementary_groups", "also give the commands the other groups of `user`"),
     FieldDef::text("group", "run all commands with this group (name or ID); needs root"),
     FieldDef::flag("refreshonly", "run only when another resource notifies this one"),
     FieldDef::text("ifcmd", "a guard command; `cmd` runs only if the guard exits with 0")
@@ -89,9 +88,8 @@ pub(super) const FIELDS: &[FieldDef] = &[
     FieldDef::text(
         "undocmd",
         "a command that reverses `cmd`, for `gone: remove` and `rollback: undo`",
-    )
-    .since(Ability::Undo),
-    FieldDef::text("undoshell", "like `shell`, for `undocmd`").since(Ability::Undo),
+    ),
+    FieldDef::text("undoshell", "like `shell`, for `undocmd`"),
     FieldDef::text(
         "watchcmd",
         "a long-running command; whenever it prints a line or exits with 0, the resource runs",

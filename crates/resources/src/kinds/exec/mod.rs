@@ -37,7 +37,6 @@ const FOREIGN_FIELDS: &[(&str, &str)] =
 
 const CONDUCT: Conduct = Conduct {
     power: Power::Powerful,
-    ability: None,
     retries: |_| None,
     harm: Harm::NONE,
     runs_in_container: true,

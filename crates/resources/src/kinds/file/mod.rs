@@ -53,8 +53,8 @@ use plan::{Body, Wanted};
 use super::pkg::keys;
 use crate::kind::fields::flag;
 use crate::kind::{
-    Ability, Aspect, Conduct, Context, FieldDef, FieldError, Harm, Hints, Kind, NewValue, Outcome,
-    Pace, Power, Resource, Watch, led_to,
+    Aspect, Conduct, Context, FieldDef, FieldError, Harm, Hints, Kind, Outcome, Pace, Power,
+    Resource, Watch, led_to,
 };
 use crate::machine::obstacle::OTHER_WRITER;
 use crate::machine::small_file;
@@ -116,8 +116,7 @@ const FIELDS: &[FieldDef] = &[
         "once",
         "writes the file only if it is missing, and then leaves its content to the application; \
          `owner`, `group` and `mode` still apply",
-    )
-    .since(Ability::named("file.once")),
+    ),
     FieldDef::flag("symlink", "makes the path a symbolic link to `source`"),
     FieldDef::flag("parents", "creates missing parent directories with mode 0755")
         .also_called("makedirs mkdir create_dirs create_parents"),
@@ -138,8 +137,7 @@ const FIELDS: &[FieldDef] = &[
         "dirmode",
         "with `recurse`: the mode of directories; default: `mode`, plus `x` for everyone who may \
          read",
-    )
-    .since(Ability::Tasks),
+    ),
     FieldDef::text(
         "url",
         "an HTTP or HTTPS URL to download the content from; needs `sha256`; the download uses the \
@@ -169,20 +167,8 @@ const FOREIGN_FIELDS: &[(&str, &str)] = &[
     ("remote_src", "remove it; an absolute `source` is a file on the host"),
 ];
 
-const NEW_VALUES: &[NewValue] = &[NewValue {
-    ability: Ability::Tasks,
-    is_in: has_symbolic_mode_or_tree_rights,
-    spoils_site: true,
-}];
-
-fn has_symbolic_mode_or_tree_rights(fields: &Fields) -> bool {
-    let mode = crate::kind::str_field(fields, "mode").and_then(Mode::parse);
-    matches!(mode, Some(Mode::Symbolic(_))) || fields::sets_tree_rights(fields)
-}
-
 const CONDUCT: Conduct = Conduct {
     power: Power::Content,
-    ability: None,
     retries: |fields| Some(if fields.contains_key("url") { Pace::Slow } else { Pace::Quick }),
     harm: Harm { removal: Some("deletes it"), ..Harm::NONE },
     runs_in_container: true,
@@ -202,7 +188,6 @@ pub(crate) static KIND: Kind = Kind {
     undo: Some(&undo::Files),
     other_names: "copy",
     foreign_fields: FOREIGN_FIELDS,
-    new_values: NEW_VALUES,
     ..Kind::new("file", CONDUCT, FIELDS, build)
 };
 

@@ -19,8 +19,8 @@ use super::edit;
 use super::file::clean;
 use crate::kind::fields::{Reader, flag, text, with_state_absent};
 use crate::kind::{
-    Ability, Aspect, Conduct, Consents, Context, FieldDef, FieldError, Harm, Hints, Kind, NewValue,
-    Outcome, Pace, Power, Resource, Watch, str_field,
+    Aspect, Conduct, Consents, Context, FieldDef, FieldError, Harm, Hints, Kind, Outcome, Pace,
+    Power, Resource, Watch, str_field,
 };
 use crate::machine::atomic_write::blocking;
 use crate::machine::obstacle::OTHER_WRITER;
@@ -41,42 +41,27 @@ const FIELDS: &[FieldDef] = &[
         "a regular expression as in Python, without lookahead or lookbehind; `content` replaces \
          the last matching line, or every matching line if `content` itself does not match",
     )
-    .since(Ability::Tasks)
     .also_called("match pattern"),
     FieldDef::flag(
         "backrefs",
         r"let `content` use groups of `regexp`, such as `\1`; if no line matches, nothing is added",
-    )
-    .since(Ability::Tasks),
-    FieldDef::text("insertafter", "add new lines below the last line that matches this pattern")
-        .since(Ability::Tasks),
+    ),
+    FieldDef::text("insertafter", "add new lines below the last line that matches this pattern"),
     FieldDef::text(
         "insertbefore",
         "like `insertafter`, but above that line; `BOF` means the start of the file",
-    )
-    .since(Ability::Tasks),
-    FieldDef::flag("firstmatch", "use the first line that matches a pattern, instead of the last")
-        .since(Ability::Tasks),
+    ),
+    FieldDef::flag("firstmatch", "use the first line that matches a pattern, instead of the last"),
     FieldDef::text(
         "marker",
         "a comment line to write above and below `content`; `{mark}` becomes `BEGIN` and `END`",
-    )
-    .since(Ability::Tasks),
+    ),
     super::validate::FIELD,
 ];
-
-const NEW_VALUES: &[NewValue] =
-    &[NewValue { ability: Ability::Tasks, is_in: has_several_lines, spoils_site: true }];
-
-fn has_several_lines(fields: &Fields) -> bool {
-    crate::kind::str_field(fields, "content")
-        .is_some_and(|text| text.lines().count() > 1 || text.contains('\r'))
-}
 
 const CONDUCT: Conduct = Conduct {
     // A `line` resource from another host is dangerous: it can edit any file, even `/etc/passwd`.
     power: Power::Powerful,
-    ability: None,
     retries: |_| Some(Pace::Quick),
     harm: Harm::NONE,
     runs_in_container: true,
@@ -94,7 +79,6 @@ pub(crate) static KIND: Kind = Kind {
     flapping_cause,
     undo: Some(&undo::Lines),
     other_names: "lineinfile blockinfile file_line replace",
-    new_values: NEW_VALUES,
     ..Kind::new("line", CONDUCT, FIELDS, build)
 };
 

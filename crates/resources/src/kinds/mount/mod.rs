@@ -54,7 +54,6 @@ const FOREIGN_FIELDS: &[(&str, &str)] = &[("path", "put the mount point in `name
 
 const CONDUCT: Conduct = Conduct {
     power: Power::Powerful,
-    ability: None,
     retries: |_| Some(Pace::Quick),
     harm: Harm {
         removal: Some("unmounts {name}"),

@@ -54,13 +54,8 @@ const PRIORITIES: [(&str, Priority); 8] = [
 /// The default priority.
 const INFO: Priority = Priority(6);
 
-const CONDUCT: Conduct = Conduct {
-    power: Power::Inert,
-    ability: None,
-    retries: |_| None,
-    harm: Harm::NONE,
-    runs_in_container: true,
-};
+const CONDUCT: Conduct =
+    Conduct { power: Power::Inert, retries: |_| None, harm: Harm::NONE, runs_in_container: true };
 
 /// The kind `msg`.
 pub(super) static KIND: Kind = Kind::new("msg", CONDUCT, FIELDS, build);

@@ -13,8 +13,8 @@ use self::local::{PackageFile, PackageFileError};
 use crate::graph::Vertex;
 use crate::kind::fields::{Reader, flag, mistake};
 use crate::kind::{
-    Ability, Conduct, Context, FieldDef, FieldError, Harm, Kind, Name, Notation, Outcome, Pace,
-    Power, REPEAT, Relations, Resource, Source, Stake, Watch, configuration_of, needs_root,
+    Conduct, Context, FieldDef, FieldError, Harm, Kind, Name, Notation, Outcome, Pace, Power,
+    REPEAT, Relations, Resource, Source, Stake, Watch, configuration_of, needs_root,
 };
 use crate::machine::atomic_write::blocking;
 use crate::machine::systemd;
@@ -64,7 +64,6 @@ const FIELDS: &[FieldDef] = &[
          apt only",
     ),
     FieldDef::text("source", "a local `.deb` or `.rpm` file with this package")
-        .since(Ability::Tasks)
         .also_called("src from deb"),
     FieldDef::flag(
         "allowdowngrade",
@@ -84,7 +83,6 @@ const FOREIGN_FIELDS: &[(&str, &str)] = &[
 
 const CONDUCT: Conduct = Conduct {
     power: Power::Powerful,
-    ability: None,
     retries: |_| Some(Pace::Slow),
     harm: Harm {
         stake: Some(Stake::Package),

@@ -26,8 +26,8 @@ use self::target::{Target, Unready};
 use crate::kind::fields::Reader;
 use crate::kind::health::Monitor;
 use crate::kind::{
-    Ability, Conduct, Context, FieldDef, FieldError, Harm, Kind, Notation, Outcome, Power,
-    Relations, Reporter, Resource, Source, Watch,
+    Conduct, Context, FieldDef, FieldError, Harm, Kind, Notation, Outcome, Power, Relations,
+    Reporter, Resource, Source, Watch,
 };
 use crate::kinds::exec::command_warnings;
 use quorate_base::ident::ResourceId;
@@ -44,8 +44,6 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// The pause between two attempts after a run has failed.
 const RECOVERY_INTERVAL: Duration = Duration::from_secs(3);
 
-const COMMAND: Ability = Ability::named("probe.cmd");
-
 const FIELDS: &[FieldDef] = &[
     FieldDef::int("port", "a TCP port that must accept a connection"),
     FieldDef::text("host", "with `port`: the address to connect to; default: `127.0.0.1`"),
@@ -59,8 +57,7 @@ const FIELDS: &[FieldDef] = &[
         "headers",
         "HTTP headers, which a redirect does not pass on to other servers; `Host` also selects \
          the HTTPS certificate",
-    )
-    .since(Ability::Headers),
+    ),
     FieldDef::text(
         "status",
         "the accepted HTTP status codes; the probe follows a redirect unless its code is listed; \
@@ -75,21 +72,16 @@ const FIELDS: &[FieldDef] = &[
         "a command that must exit with 0, and that also runs in a dry run; it is split at white \
          space unless `args` or `shell` is set",
     )
-    .since(COMMAND)
     .also_called("command exec test"),
-    FieldDef::list("args", "with `cmd`: arguments, passed unchanged").since(COMMAND),
-    FieldDef::text("shell", "with `cmd`: a shell such as `/bin/sh`").since(COMMAND),
-    FieldDef::text("cwd", "with `cmd`: the working directory, as an absolute path").since(COMMAND),
+    FieldDef::list("args", "with `cmd`: arguments, passed unchanged"),
+    FieldDef::text("shell", "with `cmd`: a shell such as `/bin/sh`"),
+    FieldDef::text("cwd", "with `cmd`: the working directory, as an absolute path"),
     FieldDef::map("env", "with `cmd`: environment variables, in addition to the agent's own")
-        .since(COMMAND)
         .also_called("environment"),
     FieldDef::text("user", "with `cmd`: run it as this user (name or ID); needs root")
-        .since(COMMAND)
         .also_called("become_user"),
-    FieldDef::text("group", "with `cmd`: run it with this group (name or ID); needs root")
-        .since(COMMAND),
-    FieldDef::flag("supplementary_groups", "also give the command the other groups of `user`")
-        .since(COMMAND),
+    FieldDef::text("group", "with `cmd`: run it with this group (name or ID); needs root"),
+    FieldDef::flag("supplementary_groups", "also give the command the other groups of `user`"),
     FieldDef::state(
         "`absent` waits until the port, URL or path is unavailable, or the command fails; \
          default: `exists`",
@@ -100,26 +92,21 @@ const FIELDS: &[FieldDef] = &[
         "certificate",
         "the absolute path of a PEM file with the server's certificate or its CA; a self-signed \
          certificate need not match the name in `url`, but must not have expired",
-    )
-    .since(Ability::Health),
+    ),
     FieldDef::text("every", "keep checking at this interval, such as `2s`")
         .written_as(Notation::Duration)
-        .since(Ability::Health)
         .also_called("interval"),
-    FieldDef::int("fall", "how many consecutive failures make the probe unhealthy; default: 3")
-        .since(Ability::Health),
+    FieldDef::int("fall", "how many consecutive failures make the probe unhealthy; default: 3"),
     FieldDef::int(
         "rise",
         "how many consecutive successes make the probe healthy again; default: 1",
-    )
-    .since(Ability::Health),
+    ),
     FieldDef::text(
         "check_timeout",
         "the time limit for one check, after which a command and its child processes are killed; \
          default: the value of `every`, but between 2s and 10s",
     )
-    .written_as(Notation::Duration)
-    .since(Ability::Health),
+    .written_as(Notation::Duration),
 ];
 
 const FOREIGN_FIELDS: &[(&str, &str)] =
@@ -128,7 +115,6 @@ const FOREIGN_FIELDS: &[(&str, &str)] =
 const CONDUCT: Conduct = Conduct {
     // Another host could make this one send requests to services that only it can reach.
     power: Power::Powerful,
-    ability: Some(Ability::Tasks),
     retries: |_| None,
     harm: Harm::NONE,
     runs_in_container: true,

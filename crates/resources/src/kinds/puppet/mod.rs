@@ -20,8 +20,7 @@ pub(crate) use self::applied::Applied;
 pub(crate) use self::worker::Compiler;
 pub use self::worker::{Exports, Recheck, Worker};
 use crate::kind::{
-    Ability, Conduct, Context, FieldDef, FieldError, Harm, Kind, Outcome, Power, Resource, Watch,
-    str_field,
+    Conduct, Context, FieldDef, FieldError, Harm, Kind, Outcome, Power, Resource, Watch, str_field,
 };
 use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::{NAME_BYTES_MAX, ResourceId, shown_up_to};
@@ -41,7 +40,6 @@ const MESSAGE_MAX: usize = 1_500;
 
 const CONDUCT: Conduct = Conduct {
     power: Power::Powerful,
-    ability: Some(Ability::Puppet),
     retries: |_| None,
     harm: Harm::NONE,
     runs_in_container: true,

@@ -71,7 +71,6 @@ const FOREIGN_FIELDS: &[(&str, &str)] = &[
 
 const CONDUCT: Conduct = Conduct {
     power: Power::Powerful,
-    ability: None,
     retries: |_| Some(Pace::Quick),
     harm: Harm {
         stake: Some(Stake::Service),

@@ -27,7 +27,7 @@ pub(crate) use self::set::MEMBERS;
 pub use self::set::Sets;
 use crate::kind::fields::{mistake, text};
 use crate::kind::{
-    Ability, Context, FieldDef, FieldError, Hints, InGraph, Outcome, Resource, VALIDATE, Watch,
+    Context, FieldDef, FieldError, Hints, InGraph, Outcome, Resource, VALIDATE, Watch,
 };
 use crate::machine::atomic_write::blocking;
 use crate::machine::confine::ConfinedPath;
@@ -44,7 +44,6 @@ pub(super) const FIELD: FieldDef = FieldDef::text(
     VALIDATE,
     "a command that tests each change, such as `visudo -cf %s`; if it fails, the old file is kept",
 )
-.since(Ability::Undo)
 .also_called("validate_cmd check_cmd");
 
 /// The command of a resource that belongs to a set.

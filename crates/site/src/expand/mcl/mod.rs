@@ -112,7 +112,8 @@ impl Source {
         self.roles.iter().filter_map(|role| role.declarations.first()?.script())
     }
 
-    pub(super) fn uses_mcl(&self) -> bool {
+    /// Whether the site or one of its roles is written in mcl.
+    pub fn uses_mcl(&self) -> bool {
         self.scripts().next().is_some()
     }
 
@@ -137,12 +138,7 @@ impl Reader<'_> {
         for (input, span, has_default) in program.inputs() {
             let checked = match input {
                 Input::Labels => Ok(()),
-                Input::Fact(name) => {
-                    if name == quorate_base::facts::CODENAME && !has_default {
-                        self.needs.insert(quorate_base::facts::Ability::Tasks);
-                    }
-                    known("fact", name, quorate_base::facts::NAMES)
-                }
+                Input::Fact(name) => known("fact", name, quorate_base::facts::NAMES),
                 Input::Variable(name) => {
                     self.read_variables.insert(name.clone());
                     known("variable", name, self.variables.iter().map(String::as_str))

@@ -40,9 +40,7 @@ fn unread_default_is_no_error() {
         let text = role("", &format!("port: 80\n{default}\ny: '{{{{ x }}}}'"), "{{ port }}");
         assert_eq!(findings(&text), "", "{default}");
         assert_eq!(content(&text, "h1"), "80");
-        assert!(site(&text).needs().abilities.contains(&Ability::Defaults));
     }
-    assert!(site(&role("", "x: 1", "").replace("templates/", "")).needs().abilities.is_empty());
 }
 
 #[test]

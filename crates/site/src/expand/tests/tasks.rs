@@ -1,30 +1,6 @@
-//! Tests what roles from Ansible bring along, and which agents can run it.
+//! Tests what roles from Ansible bring along.
 
 use super::*;
-
-fn needs_tasks(text: &str) -> bool {
-    site(text).needs().abilities.contains(&Ability::Tasks)
-}
-
-#[test]
-fn only_new_forms_need_the_ability() {
-    for (resources, is_new) in [
-        ("probe: [{name: p, port: 1, hosts: [other]}]", true),
-        ("line: [{name: /f, content: a, regexp: '{{ me.host }}'}]", true),
-        ("line: [{name: /f, content: \"a\\nb\"}]", true),
-        ("file: [{name: /d/, recurse: true, owner: a}]", true),
-        ("file: [{name: /f, mode: u+x}]", true),
-        ("file: [{name: /f, content: '{{ ansible_distribution_release }}'}]", true),
-        ("file: [{name: /d/, recurse: true, purge: true, mode: '0700'}]", false),
-        ("line: [{name: /f, content: \"a\\n\"}]", false),
-    ] {
-        assert_eq!(
-            needs_tasks(&format!("language: 3\nresources: {{{resources}}}")),
-            is_new,
-            "{resources}"
-        );
-    }
-}
 
 #[test]
 fn failed_assertion_leaves_only_its_host_without_a_program() {
@@ -37,7 +13,6 @@ fn failed_assertion_leaves_only_its_host_without_a_program() {
         "roles/r/role.yaml:2:29: assertion failed: me.host != 'h1' [site.yaml:3]\n\
          roles/r/role.yaml:3:10: assertion failed: not on h1 [roles/r/role.yaml:3] [site.yaml:3]"
     );
-    assert!(needs_tasks(text));
 
     let source = site(text);
     let mut memo = Memo::default();
@@ -56,7 +31,6 @@ fn source_is_found_below_files_unless_it_is_beside_the_role() {
     let both = format!("{below}--- roles/r/motd\n");
     for (text, path) in [(below, "/in/roles/r/files/motd"), (&both, "/in/roles/r/motd")] {
         assert_eq!(field(&program(text, "h1"), "file[/f]", "source").unwrap(), path);
-        assert_eq!(needs_tasks(text), text == below);
     }
 }
 
@@ -70,7 +44,6 @@ fn value_may_go_on_at_the_margin() {
     ] {
         let text = format!("language: 3\nvars:\n  x: {value}\n{FILE}{{{{ x }}}}");
         assert_eq!(field(&program(&text, "h1"), "file[/f]", "content").unwrap(), expected);
-        assert!(needs_tasks(&text));
     }
 }
 

@@ -102,7 +102,7 @@ fn time(name: &str, value: &Node, terms: &mut Terms, sink: &mut Findings) {
     let Some(text) = scalar::text(name, value, sink) else { return };
     let (words, help) = match (
         name,
-        Lifetime::parse(&notation::duration_text(&text, sink)),
+        Lifetime::parse(&notation::duration_text(&text)),
         text.as_str(),
     ) {
         ("lifetime", Some(lifetime), _) => return terms.lifetime = lifetime,

@@ -54,7 +54,7 @@ fn resource(key: &str, kinds: [&str; 2], value: &Node, sink: &mut Findings) -> O
 
 fn time(Entry { key, value }: &Entry, sink: &mut Findings) -> Option<Duration> {
     let text = scalar::text(&key.text, value, sink)?;
-    let time = duration(&notation::duration_text(&text, sink)).filter(|time| *time <= LONGEST_WAIT);
+    let time = duration(&notation::duration_text(&text)).filter(|time| *time <= LONGEST_WAIT);
     if time.is_none() {
         let message = format!("`{}` must be a duration of at most 1h, not `{text}`", key.text);
         sink.add(

@@ -161,7 +161,7 @@ fn millis(found: Option<i64>) -> Option<Duration> {
 fn locks(value: &Node, meta: &mut Meta, sink: &mut Findings) {
     // With a comma, the author probably means several locks.
     let is_several = value.text().is_some_and(|text| text.contains(','));
-    let Some(items) = expect::items(value, sink).filter(|_| !is_several) else {
+    let Some(items) = value.items().filter(|_| !is_several) else {
         let help = is_several.then_some("write it as `[A, B]`");
         scalar::refuse::<()>("sema", "a list of locks", value, help, sink);
         return;

@@ -59,8 +59,8 @@ use super::mode::Mode;
 use super::overrides::Decided;
 use crate::kind::fields::Reader;
 use crate::kind::{
-    Ability, Conduct, Context, FieldDef, FieldError, Harm, Hints, Kind, NewValue, Outcome, Pace,
-    PathFilter, Power, Relations, Resource, Watch, str_field,
+    Conduct, Context, FieldDef, FieldError, Harm, Hints, Kind, Outcome, Pace, PathFilter, Power,
+    Relations, Resource, Watch,
 };
 use crate::machine::atomic_write::blocking;
 use quorate_base::ident::ResourceId;
@@ -79,7 +79,7 @@ const FIELDS: &[FieldDef] = &[
     FieldDef::text("url", "the URL of an archive to download; needs `sha256` or `sha512`")
         .also_called("baseurl uri uris repo"),
     FieldDef::text("sha256", "the checksum of the archive").also_called("checksum source_hash"),
-    FieldDef::text("sha512", "a SHA-512 checksum, instead of `sha256`").since(Ability::Health),
+    FieldDef::text("sha512", "a SHA-512 checksum, instead of `sha256`"),
     FieldDef::int("strip_components", "how many leading directories to remove from each path"),
     FieldDef::list(
         "include",
@@ -94,8 +94,7 @@ const FIELDS: &[FieldDef] = &[
         "once",
         "like `include`, but these paths are unpacked once, and never repaired or upgraded; an \
          upgrade still adds its new files there, and a rollback leaves them",
-    )
-    .since(Ability::Health),
+    ),
     FieldDef::text(
         "owner",
         "the user who owns the files (name or ID); paths in `once` follow a change, unless they \
@@ -115,19 +114,8 @@ const FIELDS: &[FieldDef] = &[
 const FOREIGN_FIELDS: &[(&str, &str)] =
     &[("remote_src creates", "remove it, and name the archive in `source` or `url`")];
 
-const NEW_VALUES: &[NewValue] =
-    &[NewValue { ability: Ability::Health, is_in: names_new_compression, spoils_site: false }];
-
-/// Only the host sees the content of an archive, so its name has to tell bzip2 and zstd.
-fn names_new_compression(fields: &Fields) -> bool {
-    let origin = str_field(fields, "url").or(str_field(fields, "source"));
-    let name = origin.unwrap_or_default().split(['?', '#']).next().unwrap_or_default();
-    [".bz2", ".tbz", ".tbz2", ".zst", ".tzst"].iter().any(|suffix| name.ends_with(suffix))
-}
-
 const CONDUCT: Conduct = Conduct {
     power: Power::Powerful,
-    ability: Some(Ability::Tasks),
     retries: |_| Some(Pace::Slow),
     harm: Harm { undo: Some("deletes the files that it has unpacked"), ..Harm::NONE },
     runs_in_container: true,
@@ -143,7 +131,6 @@ pub(crate) static KIND: Kind = Kind {
     undo: Some(&undo::Archives),
     other_names: "unarchive extract",
     foreign_fields: FOREIGN_FIELDS,
-    new_values: NEW_VALUES,
     ..Kind::new(ARCHIVE, CONDUCT, FIELDS, build)
 };
 

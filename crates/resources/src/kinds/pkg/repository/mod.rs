@@ -28,8 +28,8 @@ use super::dnf::Dnf;
 use super::keys;
 use crate::kind::fields::{Reader, with_state_absent};
 use crate::kind::{
-    Ability, Aspect, Conduct, Context, FieldDef, FieldError, Harm, Hints, Kind, Notation, Outcome,
-    Pace, Power, Relations, Resource, Source, Watch,
+    Aspect, Conduct, Context, FieldDef, FieldError, Harm, Hints, Kind, Notation, Outcome, Pace,
+    Power, Relations, Resource, Source, Watch,
 };
 use crate::kinds::{edit, file};
 use crate::machine::atomic_write::blocking;
@@ -71,7 +71,6 @@ static TURN: Mutex<()> = Mutex::new(());
 
 const CONDUCT: Conduct = Conduct {
     power: Power::Powerful,
-    ability: Some(Ability::Tasks),
     retries: |_| Some(Pace::Slow),
     harm: Harm::NONE,
     runs_in_container: true,
