@@ -29,6 +29,9 @@ fn mode(path: &Path) -> u32 {
 
 #[test]
 fn file_mode_ignores_umask_of_the_shell() {
+    if !std::fs::read_to_string("/proc/self/status").unwrap().contains("Umask:") {
+        return support::skip("one test needs a kernel that shows the umask in /proc");
+    }
     for mask in ["022", "077"] {
         let site = Site::new();
         let text = "graph: g\nresources:\n  file:\n  - {name: DIR/d/, state: exists}\n  \

@@ -44,5 +44,6 @@ jobs:
           cargo nextest run --locked --workspace
         env:
           DOCKER_HOST: unix:///nowhere
-      # With the variable CI, the tests that need root would fail instead of being skipped.
-      - run: env --unset CI QUORATE_REQUIRE_ENGINE=1 cargo xtask test
+      # The tests that need root are skipped here, but those in containers must not be.
+      - run: docker version
+      - run: cargo xtask test

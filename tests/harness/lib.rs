@@ -20,10 +20,11 @@ pub fn is_run_by_xtask() -> bool {
 
 /// Ends a test that this machine cannot run. `cargo xtask test` reports the test as skipped.
 /// `cargo test` has no such result, so there the function returns, and the test must return too.
-/// With the variable `CI`, the test fails.
+/// With `QUORATE_REQUIRE_ENGINE=1`, which `.ci/run` sets, the test fails.
 #[track_caller]
 pub fn skip(reason: &str) {
-    assert!(std::env::var_os("CI").is_none(), "CI must run every test, but {reason}");
+    let is_required = std::env::var_os("QUORATE_REQUIRE_ENGINE").is_some_and(|value| value == "1");
+    assert!(!is_required, "QUORATE_REQUIRE_ENGINE=1 lets no test be skipped, but {reason}");
     skip_even_in_ci(reason);
 }
 

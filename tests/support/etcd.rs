@@ -56,9 +56,8 @@ impl Block {
             let block = (start as u16 + n) % blocks;
             // Do not use `TMPDIR`, because each test may have its own.
             let name = Path::new("/tmp").join(format!("quorate-test-ports-{block}"));
-            // If the lock file belongs to another user and cannot be opened, skip this block of
-            // ports.
-            let file = File::options().create(true).append(true).open(name);
+            // A file that another user has left can only be read, which is enough for a lock.
+            let file = File::open(&name).or_else(|_| File::create(&name));
             if let Some(ours) = file.ok().filter(|f| f.try_lock().is_ok()) {
                 let next = PORTS.start + block * BLOCK;
                 return Block { next, end: next + BLOCK, _ours: ours };

@@ -18,6 +18,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::Context;
+use nix::sys::stat::{Mode, umask};
 
 use self::failures::Failures;
 use self::long::Part;
@@ -166,6 +167,8 @@ pub(crate) fn run(mut args: Args) -> anyhow::Result<ExitCode> {
         if plan.jobs.iter().any(Job::starts_cluster) {
             drop(std::fs::File::open(paths::target()).map(nix::unistd::syncfs));
         }
+        // Tests make files and directories, and many depend on their modes.
+        umask(Mode::from_bits_truncate(0o022));
         stop.hold();
         let second_tries = selection.tier != Tier::Quick && !args.failed;
         let mut outcomes = schedule::run(&plan.jobs, &environment, second_tries, &stop).await?;
@@ -215,8 +218,8 @@ async fn usual_release() -> Option<&'static str> {
     Some(USUAL_RELEASE)
 }
 
-/// Fetches and builds the programs that the jobs need. A missing program fails or skips only the
-/// jobs that need it.
+/// Fetches and builds the programs that the jobs need. A missing program affects only the jobs that
+/// need it.
 async fn prepare(jobs: &[Job], build: &Build) -> anyhow::Result<TestEnvironment> {
     let engine = image::engine_address().filter(|_| image::engine_listens());
     let mut etcds = BTreeMap::new();
@@ -255,9 +258,7 @@ async fn prepare(jobs: &[Job], build: &Build) -> anyhow::Result<TestEnvironment>
         etcds,
         release,
         engine,
-        requires_engine: std::env::var_os("CI").is_some()
-            || std::env::var_os("QUORATE_REQUIRE_ENGINE").is_some_and(|value| value == "1"),
-        is_ci: std::env::var_os("CI").is_some(),
+        forbids_skips: std::env::var_os("QUORATE_REQUIRE_ENGINE").is_some_and(|value| value == "1"),
         temporary,
     })
 }

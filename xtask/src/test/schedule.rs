@@ -57,10 +57,8 @@ pub(super) struct TestEnvironment {
     pub(super) release: Option<&'static str>,
     /// The address of the container engine, if one listens.
     pub(super) engine: Option<String>,
-    /// Whether a missing engine fails a job, instead of skipping it.
-    pub(super) requires_engine: bool,
-    /// Whether a missing etcd fails a job, instead of skipping it.
-    pub(super) is_ci: bool,
+    /// Whether a job that this machine cannot run fails, instead of being skipped.
+    pub(super) forbids_skips: bool,
     /// The directory for the temporary files of all jobs.
     pub(super) temporary: tempfile::TempDir,
 }
@@ -171,22 +169,32 @@ async fn run_job(job: &Job, environment: &TestEnvironment, stop: &Stop) -> anyho
 
 /// Returns the outcome of a job for which the machine lacks something.
 fn cannot_run(job: &Job, environment: &TestEnvironment) -> Option<Outcome> {
-    let outcome = |counts, note| Some(Outcome { counts, notes: vec![note], ..Outcome::default() });
+    let reason = lack(job, environment)?;
+    let counts = if environment.forbids_skips { Counts::FAILED } else { Counts::SKIPPED };
+    Some(Outcome { counts, notes: vec![reason], ..Outcome::default() })
+}
+
+/// Says what the machine lacks for a job.
+fn lack(job: &Job, environment: &TestEnvironment) -> Option<String> {
     if job.marks.needs_engine && environment.engine.is_none() {
-        let counts = if environment.requires_engine { Counts::FAILED } else { Counts::SKIPPED };
-        return outcome(counts, "no container engine answers; see `cargo xtask doctor`".into());
+        return Some("no container engine answers; see `cargo xtask doctor`".into());
     }
     if matches!(job.runner, Runner::OnEngine(_)) && !nix::unistd::geteuid().is_root() {
-        let counts = if environment.is_ci { Counts::FAILED } else { Counts::SKIPPED };
-        return outcome(counts, "only root can start another container engine".into());
+        return Some("only root can start another container engine".into());
     }
-    match (job.marks.suite, environment.etcds.get(&job.marks.suite)) {
-        (Some(_), Some(Err(why))) => {
-            let counts = if environment.is_ci { Counts::FAILED } else { Counts::SKIPPED };
-            outcome(counts, format!("no etcd: {why}"))
+    if !job.marks.needs_etcd {
+        return None;
+    }
+
+    let mut suites = vec![job.marks.suite];
+    suites.extend(job.marks.next_suite.map(Some));
+    for suite in suites {
+        if let Some(Err(why)) = environment.etcds.get(&suite) {
+            // The run has begun with the whole error, and the table has one line for each group.
+            return Some(format!("no etcd: {}", why.lines().next().unwrap_or_default()));
         }
-        _ => None,
     }
+    None
 }
 
 fn command(job: &Job, environment: &TestEnvironment) -> anyhow::Result<Command> {
@@ -229,6 +237,10 @@ fn command(job: &Job, environment: &TestEnvironment) -> anyhow::Result<Command> 
     }
     command.env("XTASK_REQUIRED_TESTS", environment.temporary.path().join(REQUIRED_TESTS));
     command.envs(job.variable.clone());
+    // With `CI`, the book's check fails for a chapter that this machine cannot run.
+    if !environment.forbids_skips {
+        command.env_remove("CI");
+    }
 
     // A test that has forgotten a need must fail here, as it would in a plain `cargo test`.
     if job.is_test() && !job.marks.needs_engine {
@@ -253,18 +265,23 @@ mod tests {
         job
     }
 
-    #[test]
-    fn test_gets_etcd_and_the_engine_only_if_it_asks() {
-        let environment = TestEnvironment {
+    /// A machine without a container engine.
+    fn environment(etcd: Result<PathBuf, String>, forbids_skips: bool) -> TestEnvironment {
+        TestEnvironment {
             agent: None,
             debug_agent: None,
-            etcds: [(None, Ok("/etcd".into()))].into(),
+            etcds: [(None, etcd)].into(),
             release: None,
-            engine: Some("unix:///engine".into()),
-            requires_engine: false,
-            is_ci: false,
+            engine: None,
+            forbids_skips,
             temporary: tempfile::tempdir().unwrap(),
-        };
+        }
+    }
+
+    #[test]
+    fn test_gets_etcd_and_the_engine_only_if_it_asks() {
+        let engine = Some("unix:///engine".into());
+        let environment = TestEnvironment { engine, ..environment(Ok("/etcd".into()), false) };
         let variable = |needs, name: &str| {
             let runner = Runner::Tests { executable: "t".into(), directory: "/".into() };
             let marks = Marks::parse(needs, None).unwrap();
@@ -307,20 +324,25 @@ mod tests {
 
     #[test]
     fn job_without_its_engine_is_skipped_or_fails() {
-        for (requires_engine, expected) in [(false, Counts::SKIPPED), (true, Counts::FAILED)] {
-            let environment = TestEnvironment {
-                agent: None,
-                debug_agent: None,
-                etcds: BTreeMap::new(),
-                release: None,
-                engine: None,
-                requires_engine,
-                is_ci: false,
-                temporary: tempfile::tempdir().unwrap(),
-            };
+        for (forbids_skips, expected) in [(false, Counts::SKIPPED), (true, Counts::FAILED)] {
+            let environment = environment(Ok("/etcd".into()), forbids_skips);
             let outcome = cannot_run(&job(Load::Clusters(1), true), &environment);
             assert_eq!(outcome.map(|outcome| outcome.counts), Some(expected));
             assert!(cannot_run(&job(Load::Clusters(1), false), &environment).is_none());
+        }
+    }
+
+    #[test]
+    fn job_without_its_etcd_is_skipped_or_fails_with_the_reason() {
+        for (forbids_skips, expected) in [(false, Counts::SKIPPED), (true, Counts::FAILED)] {
+            let environment = environment(Err("no network\nadvice".into()), forbids_skips);
+            let mut job = job(Load::Clusters(1), false);
+            let outcome = cannot_run(&job, &environment).unwrap();
+            assert_eq!(outcome.counts, expected);
+            assert_eq!(outcome.notes, ["no etcd: no network"]);
+
+            job.marks.needs_etcd = false;
+            assert!(cannot_run(&job, &environment).is_none());
         }
     }
 }

@@ -69,6 +69,8 @@ impl Scene {
     }
 }
 
+const UNLISTED_WATCHES: &str = "two tests need a kernel that lists inotify watches in /proc";
+
 /// Finds the inotify instance that has a watch on `dir`, and returns its total number of watches.
 fn kernel_watches(dir: &std::path::Path) -> usize {
     let inode = std::os::unix::fs::MetadataExt::ino(&fs::metadata(dir).unwrap());
@@ -83,7 +85,9 @@ fn kernel_watches(dir: &std::path::Path) -> usize {
 async fn ended_watcher_frees_its_watches_and_rejects_requests() {
     let scene = Scene::new();
     scene.add(1, "a").await;
-    assert_ne!(kernel_watches(scene.dir.path()), 0);
+    if kernel_watches(scene.dir.path()) == 0 {
+        return support::skip(UNLISTED_WATCHES);
+    }
     timeout(PATIENCE, scene.watcher.end()).await.unwrap();
     assert_eq!(kernel_watches(scene.dir.path()), 0);
     let error = scene.watcher.add(2, scene.path("b").into(), Scope::Entry).await.unwrap_err();
@@ -119,6 +123,9 @@ async fn link_that_replaces_a_directory_in_a_tree_is_not_followed() {
     scene.watcher.add(1, scene.path("t").into(), Scope::Tree).await.unwrap();
     scene.add(2, "marker").await;
     let before = kernel_watches(&scene.path("t"));
+    if before == 0 {
+        return support::skip(UNLISTED_WATCHES);
+    }
     assert!(before >= 2, "{before}");
     // The three calls below create the directory `t/d`, remove it, and put a symbolic link in its
     // place. The watcher reads all three events in one batch. So when the watcher handles the
