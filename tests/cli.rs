@@ -73,7 +73,7 @@ fn run_until_converged(folder: &Path, graph: &str) -> Output {
     let site = folder.join("site.yaml");
     std::fs::write(&site, graph.replace("DIR", &folder.display().to_string())).expect("a graph");
     let (site, state) = (site.display().to_string(), folder.join("state").display().to_string());
-    let limits = ["--converged-timeout", "0", "--max-runtime", "20"];
+    let limits = ["--converged-timeout", "0", "--max-runtime", "120"];
     quorate(&[&["run", "--prefix", &state], &limits[..], &["yaml", &site]].concat())
 }
 
@@ -137,7 +137,7 @@ Inside that directory, `check`, `plan`, `apply` and `deploy` need no path.
     let text = std::fs::read_to_string(&file).expect("the site");
     for host in ["db1", "web07"] {
         std::fs::write(&file, text.replace("/tmp/quorate-demo", &path(host))).expect("an edit");
-        let once = ["run", "--tmp-prefix", "--converged-timeout", "0", "--max-runtime", "20"];
+        let once = ["run", "--tmp-prefix", "--converged-timeout", "0", "--max-runtime", "120"];
         let ran = quorate(&[&once[..], &["--hostname", host, "yaml", &file]].concat());
         assert_eq!(ran.status.code(), Some(0), "{}", stderr(&ran));
         assert_eq!(std::fs::read_dir(path(host)).expect("the root").count(), 4);

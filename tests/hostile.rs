@@ -1,21 +1,15 @@
 //! Tests hostile graph files. The commands `quorate check` and `quorate run` must reject each file
-//! with a message. An agent that is already running must do the same. No file may make the program
-//! exceed a time limit or a memory limit.
+//! with a message. An agent that is already running must do the same. `--long` also checks the
+//! time and the memory that this takes.
 
 use std::fs::File;
 use std::os::unix::net::UnixListener;
 use std::path::Path;
 use std::process::{Command, Output};
 
-use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::signal::Signal;
 use nix::sys::stat::Mode;
 use support::{PROGRAM, Site, State, Status, StatusExt, wait_for};
-
-/// The limit for the peak memory of a process, in KiB. An agent that manages one file needs a tenth
-/// of this limit. The program makes a few copies of a graph file in memory while reading it. The
-/// limit leaves room for these copies, even with the largest graph file.
-const MEMORY_MAX_KIB: u64 = 256 << 10;
 
 /// A malicious input that replaces the graph file.
 struct Hostile {
@@ -172,7 +166,7 @@ const LARGE: [&str; 4] =
 
 /// The inputs for an agent. It has the reader of `check`, so only a long run repeats [`LARGE`].
 fn for_an_agent() -> impl Iterator<Item = &'static Hostile> {
-    ALL.iter().filter(|hostile| support::scaled(!LARGE.contains(&hostile.name), true))
+    ALL.iter().filter(|hostile| !LARGE.contains(&hostile.name))
 }
 
 fn put(site: &Site, hostile: &Hostile) {
@@ -194,50 +188,47 @@ fn is_refused(hostile: &Hostile, output: &Output) {
     assert!(said.contains("site.yaml") && said.contains(hostile.said), "{name}: {shown}");
     assert!(!said.contains("panicked"), "{name}: {shown}");
     assert!(said.len() < 200_000, "{name}: {} bytes of output", said.len());
-    let usage = getrusage(UsageWho::RUSAGE_CHILDREN).expect("the kernel counts");
-    let kib = u64::try_from(usage.max_rss()).expect("a size");
-    println!("{name}: at most {kib} KiB so far");
-    assert!(kib < MEMORY_MAX_KIB, "{name}: {kib} KiB");
+}
+
+fn check_rejects(hostile: &Hostile) {
+    let site = Site::new();
+    put(&site, hostile);
+    is_refused(hostile, &answer(&["check", &site.fill("DIR/site.yaml")]));
 }
 
 #[test]
-fn check_rejects_hostile_files_in_bounded_memory() {
-    support::process::isolated(|| {
-        for hostile in &ALL {
-            let site = Site::new();
-            put(&site, hostile);
-            let output = answer(&["check", &site.fill("DIR/site.yaml")]);
-            is_refused(hostile, &output);
-        }
-    });
+fn check_rejects_hostile_files() {
+    ALL.iter().for_each(check_rejects);
 }
 
-// tier: repeat with QUORATE_LONG=1
+fn run_rejects(hostile: &Hostile) {
+    let site = Site::new();
+    put(&site, hostile);
+    let (state, file) = (site.fill("DIR/state"), site.fill("DIR/site.yaml"));
+    let words = ["run", "--hostname", "h1", "--prefix", &state, "yaml", &file];
+    is_refused(hostile, &answer(&words));
+    assert!(!site.path("state").exists(), "{}", hostile.name);
+}
+
 #[test]
 fn run_rejects_hostile_files_before_start() {
-    support::process::isolated(|| {
-        for hostile in for_an_agent() {
-            let site = Site::new();
-            put(&site, hostile);
-            let (state, file) = (site.fill("DIR/state"), site.fill("DIR/site.yaml"));
-            let words = ["run", "--hostname", "h1", "--prefix", &state, "yaml", &file];
-            is_refused(hostile, &answer(&words));
-            assert!(!site.path("state").exists(), "{}", hostile.name);
-        }
-    });
+    for_an_agent().for_each(run_rejects);
 }
 
 const GOOD: &str = "graph: good\nresources:\n  file:\n  - name: DIR/f\n    content: x\n";
 
-// tier: repeat with QUORATE_LONG=1
 #[test]
 fn running_agent_keeps_its_graph_after_hostile_edits() {
+    running_agent_rejects(for_an_agent());
+}
+
+fn running_agent_rejects(edits: impl Iterator<Item = &'static Hostile>) {
     let site = Site::new();
     site.write("site.yaml", GOOD);
     let mut agent = site.agent(&["yaml", "DIR/site.yaml"]);
     let right = || site.read("f").filter(|text| text == "x");
     wait_for("the file is made", right);
-    for hostile in for_an_agent() {
+    for hostile in edits {
         let name = hostile.name;
         // Remove the graph file first. One of the inputs is a directory, and a directory cannot be
         // renamed over a file.
@@ -259,13 +250,6 @@ fn running_agent_keeps_its_graph_after_hostile_edits() {
             one.graph.error.is_none() && one.is(&site.fill("file[DIR/f]"), State::Ok)
         });
     }
-    let pid = agent.pid();
-    let about = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("it runs");
-    let peak =
-        about.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("a high water mark");
-    let kib: u64 = peak.trim().trim_end_matches(" kB").parse().expect("a number");
-    println!("the agent: {kib} KiB");
-    assert!(kib < MEMORY_MAX_KIB, "{kib} KiB");
     assert!(!agent.log().contains("panicked"), "{}", agent.log());
     agent.signal(Signal::SIGTERM);
     assert_eq!(agent.end().code(), Some(0));
@@ -293,9 +277,33 @@ fn longest_possible_chain_is_accepted() {
 }
 
 mod timing {
+    use nix::sys::resource::{UsageWho, getrusage};
     use support::{assert_within, timed};
 
     use super::*;
+
+    /// The limit for the peak memory of a process, in KiB. An agent that manages one file needs a
+    /// tenth of it. The rest is room for a few copies of the largest graph file.
+    const MEMORY_MAX_KIB: i64 = 256 << 10;
+
+    // tier: long
+    #[test]
+    #[ignore = "slow"]
+    fn hostile_files_take_at_most_256_mib() {
+        let assert_small = |what: &str| {
+            let kib = getrusage(UsageWho::RUSAGE_CHILDREN).expect("the kernel counts").max_rss();
+            assert!(kib < MEMORY_MAX_KIB, "{what}: {kib} KiB");
+        };
+        support::process::isolated(|| {
+            for hostile in &ALL {
+                check_rejects(hostile);
+                run_rejects(hostile);
+                assert_small(hostile.name);
+            }
+            running_agent_rejects(ALL.iter());
+            assert_small("the running agent");
+        });
+    }
 
     // tier: long
     #[test]

@@ -8,10 +8,8 @@ use quorate::store::{
     Batch, Change, Committed, Compare, Entry, LeaseId, Op, Store, StoreError, Txn, WATCH_QUEUE,
     WatchReceiver,
 };
+use support::DEADLINE;
 use tokio::time::timeout;
-
-/// How long a check waits for a watch to report a change or an expired lease.
-const PATIENCE: Duration = Duration::from_secs(10);
 
 /// The `ttl` of the test leases. This is the shortest lease that etcd grants with its default
 /// settings.
@@ -127,7 +125,7 @@ impl Contract<'_> {
     }
 
     async fn next_batch(&self, watched: &mut WatchReceiver) -> Result<Batch, String> {
-        match timeout(PATIENCE, watched.recv()).await {
+        match timeout(DEADLINE, watched.recv()).await {
             Ok(Some(Ok(batch))) => Ok(batch),
             Ok(Some(Err(error))) => Err(error.to_string()),
             Ok(None) => Err("the watch ended".to_owned()),
@@ -236,7 +234,7 @@ impl Contract<'_> {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn memory_store_fulfils_the_contract() {
     store_contract(&MemoryStore::new(), "/contract/").await.unwrap();
 }

@@ -1,6 +1,7 @@
 //! Checks that evaluating an expression or template stays within the limits, for any source text
 //! and any exports. A small input has 64 MiB of memory and, in a release build, 50 ms of CPU time.
-//! A large one has 16 times as much. The template of a site has 256 MiB and 3 s.
+//! A large one has 16 times as much. The template of a site has 256 MiB and 3 s. Only `--long`
+//! measures this; the other tests check the errors.
 //!
 //! `QUORATE_CASES=N` tries N random templates. A failure prints the template.
 
@@ -175,13 +176,6 @@ fn evaluate(source: &str, vars: &Vars<'_>, shares: u32) -> Result<(Duration, u64
     }
 }
 
-#[test]
-fn evaluation_stays_within_64_mib_and_50_ms() {
-    support::process::isolated(|| {
-        assert_bounded(&[(1, 2_000), (10, 100)], 1);
-    });
-}
-
 /// Tries greedy and random templates, which may use `shares` times the limits. Each input is a
 /// number of exports, and the size of their fields.
 fn assert_bounded(inputs: &[(usize, usize)], shares: u32) {
@@ -245,23 +239,27 @@ impl Files for OneTemplate {
     }
 }
 
-/// Checks that a site rejects a template within its limits, with an error that has these words.
+/// Checks that a site rejects a template with an error that has these words.
 fn assert_stopped(language: u32, source: &str, words: &str) {
     let site =
         format!("language: {language}\ngraph: g\nresources: {{file: [{{name: /f, template: t}}]}}");
     let me = ThisHost::new(HostName::parse("web1").expect("a name"));
-    let (took, grown) = measure(|| {
-        let reading =
-            Source::read("site.yaml", site, Arc::new(OneTemplate(source.into())), Roles::Used);
-        let host = Host { me: &me, facts: &Facts::default(), private: None };
-        let found = reading
-            .source
-            .map_or(reading.findings, |it| it.for_host(host, &mut Memo::default()).findings);
-        assert!(
-            found.iter().any(|it| it.is_error() && it.message.contains(words)),
-            "{source}: {found:?}"
-        );
-    });
+    let files = Arc::new(OneTemplate(source.into()));
+    let reading = Source::read("site.yaml", site, files, Roles::Used);
+    let host = Host { me: &me, facts: &Facts::default(), private: None };
+    let found = match reading.source {
+        Some(site) => site.for_host(host, &mut Memo::default()).findings,
+        None => reading.findings,
+    };
+    assert!(
+        found.iter().any(|finding| finding.is_error() && finding.message.contains(words)),
+        "{source}: {found:?}"
+    );
+}
+
+/// Like [`assert_stopped`], and checks the time and the memory that this takes.
+fn assert_stopped_early(language: u32, source: &str, words: &str) {
+    let (took, grown) = measure(|| assert_stopped(language, source, words));
     println!("{took:.1?} and {} MiB for {source:.200}", grown >> 20);
     assert!(took <= 60 * TIME_MAX && grown <= 4 * MEMORY_MAX, "{source}");
 }
@@ -270,67 +268,83 @@ const SPENT: &str = "too much time or memory";
 
 #[test]
 fn sites_stop_templates_that_grow() {
-    support::process::isolated(|| {
-        for language in [2, 3] {
-            assert_stopped(language, "{{ range(999999999999) | length }}", SPENT);
-            assert_stopped(language, "{{ 'a\\nb' | indent(999999999999) }}", SPENT);
-            assert_stopped(
-                language,
-                &("{% set a = 'a' %}".to_owned() + &"{% set a = a ~ a %}".repeat(60)),
-                SPENT,
-            );
-        }
-        for expression in [
-            "'a' * n",
-            "[1] * n",
-            "'a' | center(n)",
-            "'a'.zfill(n)",
-            "[[1]] | to_json(indent=n)",
-            "('%' ~ n ~ 's') % 1",
-            "'a' | comment(prefix_count=n)",
-            "range(9999) | product(range(9999))",
-            "('a' * 99999) | replace('a', 'b' * 99999)",
-            "range(9999) | join('a' * 99999)",
-        ] {
-            assert_stopped(3, &format!("{{% set n = 2 ** 62 %}}{{{{ {expression} }}}}"), SPENT);
-        }
-        assert_stopped(3, "{% include '12' %}", "included files");
-    });
+    try_growing_templates(assert_stopped);
+}
+
+fn try_growing_templates(check: fn(u32, &str, &str)) {
+    for language in [2, 3] {
+        check(language, "{{ range(999999999999) | length }}", SPENT);
+        check(language, "{{ 'a\\nb' | indent(999999999999) }}", SPENT);
+        check(
+            language,
+            &("{% set a = 'a' %}".to_owned() + &"{% set a = a ~ a %}".repeat(60)),
+            SPENT,
+        );
+    }
+    for expression in [
+        "'a' * n",
+        "[1] * n",
+        "'a' | center(n)",
+        "'a'.zfill(n)",
+        "[[1]] | to_json(indent=n)",
+        "('%' ~ n ~ 's') % 1",
+        "'a' | comment(prefix_count=n)",
+        "range(9999) | product(range(9999))",
+        "('a' * 99999) | replace('a', 'b' * 99999)",
+        "range(9999) | join('a' * 99999)",
+    ] {
+        check(3, &format!("{{% set n = 2 ** 62 %}}{{{{ {expression} }}}}"), SPENT);
+    }
+    check(3, "{% include '12' %}", "included files");
 }
 
 #[test]
 fn deep_templates_fit_into_the_stack() {
-    support::process::isolated(|| {
-        let nested = |start: &str, core: &str, end: &str, times| {
-            start.repeat(times) + core + &end.repeat(times)
-        };
-        for body in [
-            "{{ m() }}".to_owned(),
-            nested("{% for a in [1] %}", "{{ m() }}", "{% endfor %}", 31),
-            nested("{% filter trim %}", "{{ m() }}", "{% endfilter %}", 31),
-            nested("{% block b %}", "", "{% endblock %}", 99),
-            format!("{{{{ {} }}}}", nested("[", "m()", "]", 40)),
-            format!("{{{{ {} }}}}", nested("1 | d(", "m()", ")", 40)),
-            format!("{{{{ {} }}}}", nested("", "m()", " ~ 1", 250)),
-            format!("{{{{ 'a' | map({}'upper') }}}}", "'map', ".repeat(999)),
-        ] {
-            assert_stopped(
-                3,
-                &format!("{{% macro m() %}}{body}{{% endmacro %}}{{{{ m() }}}}"),
-                "nested",
-            );
-        }
-        for deeper in ["[ns.a]", "ns.a | batch(1)", "ns.a | zip", "dict(a=ns.a)"] {
-            let turns =
-                format!("{{% for i in range(99999) %}}{{% set ns.a = {deeper} %}}{{% endfor %}}");
-            assert_stopped(3, &format!("{{% set ns = namespace(a=[1]) %}}{turns}"), "nested");
-        }
-        assert_stopped(3, "{% include '99' %}", "nested");
-    });
+    try_deep_templates(assert_stopped);
+}
+
+fn try_deep_templates(check: fn(u32, &str, &str)) {
+    let nested =
+        |start: &str, core: &str, end: &str, times| start.repeat(times) + core + &end.repeat(times);
+    for body in [
+        "{{ m() }}".to_owned(),
+        nested("{% for a in [1] %}", "{{ m() }}", "{% endfor %}", 31),
+        nested("{% filter trim %}", "{{ m() }}", "{% endfilter %}", 31),
+        nested("{% block b %}", "", "{% endblock %}", 99),
+        format!("{{{{ {} }}}}", nested("[", "m()", "]", 40)),
+        format!("{{{{ {} }}}}", nested("1 | d(", "m()", ")", 40)),
+        format!("{{{{ {} }}}}", nested("", "m()", " ~ 1", 250)),
+        format!("{{{{ 'a' | map({}'upper') }}}}", "'map', ".repeat(999)),
+    ] {
+        check(3, &format!("{{% macro m() %}}{body}{{% endmacro %}}{{{{ m() }}}}"), "nested");
+    }
+    for deeper in ["[ns.a]", "ns.a | batch(1)", "ns.a | zip", "dict(a=ns.a)"] {
+        let turns =
+            format!("{{% for i in range(99999) %}}{{% set ns.a = {deeper} %}}{{% endfor %}}");
+        check(3, &format!("{{% set ns = namespace(a=[1]) %}}{turns}"), "nested");
+    }
+    check(3, "{% include '99' %}", "nested");
 }
 
 mod long {
-    use super::{SPENT, assert_bounded, assert_stopped};
+    use super::*;
+
+    #[test]
+    #[ignore = "slow"]
+    fn evaluation_stays_within_64_mib_and_50_ms() {
+        support::process::isolated(|| {
+            assert_bounded(&[(1, 2_000), (10, 100)], 1);
+        });
+    }
+
+    #[test]
+    #[ignore = "slow"]
+    fn sites_stop_templates_within_their_limits() {
+        support::process::isolated(|| {
+            try_growing_templates(assert_stopped_early);
+            try_deep_templates(assert_stopped_early);
+        });
+    }
 
     #[test]
     #[ignore = "slow"]
@@ -389,7 +403,11 @@ mod long {
                     "{{% for i in l %}}{{% for j in l %}}{{{{ all.append({expression}) }}}}"
                 );
                 println!("{expression}");
-                assert_stopped(3, &format!("{start}{turns}{{% endfor %}}{{% endfor %}}"), SPENT);
+                assert_stopped_early(
+                    3,
+                    &format!("{start}{turns}{{% endfor %}}{{% endfor %}}"),
+                    SPENT,
+                );
             }
         });
     }

@@ -1,5 +1,5 @@
-//! Measures the file descriptors, wake-ups, memory and system calls that an agent needs for many
-//! resources. The tests do not measure durations, so their limits apply on any machine.
+//! Measures the system calls, file descriptors and wake-ups that an agent needs for many resources.
+//! `cargo xtask bench engine --only idle` measures its memory.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -72,43 +72,14 @@ fn wake_ups(before: &BTreeMap<PathBuf, u64>, after: &BTreeMap<PathBuf, u64>) -> 
     after.values().zip(before.values()).map(|(after, before)| after.checked_sub(*before)).sum()
 }
 
-#[test]
-fn idle_agent_with_1000_files_stays_asleep() {
-    let site = Site::apart();
-    let agent = at_rest(&site, 1000);
-    let handles = std::fs::read_dir(process(agent.pid()).join("fd")).expect("a process");
-    let targets = handles.filter_map(|handle| std::fs::read_link(handle.ok()?.path()).ok());
-    let instances = targets.filter(|to| to == Path::new("anon_inode:inotify")).count();
-    assert_eq!(instances, 1);
-    // The agent also watches the parent directories, so it wakes up when other tests create files
-    // there. Retry until one measurement has few wake-ups. An agent that polls would fail every
-    // measurement.
-    wait_for("three seconds with at most 10 wake-ups", || {
-        let before = switches(agent.pid());
-        std::thread::sleep(Duration::from_secs(3));
-        wake_ups(&before, &switches(agent.pid())).filter(|count| *count <= 10)
-    });
-}
-
-#[test]
-fn idle_resource_uses_at_most_12_kib() {
-    let resident = |n| {
-        let site = Site::apart();
-        let agent = at_rest(&site, n);
-        number(&process(agent.pid()).join("status"), "VmRSS:")
-    };
-    let (few, many) = (resident(500), resident(2500));
-    let each = many.saturating_sub(few) as f64 / 2000.0;
-    assert!(each <= 12.0, "{each:.1} KiB a resource: {few} KiB for 500, {many} KiB for 2500");
-}
-
 /// Selects the system calls to count. A call is counted if it takes a file name, changes a file's
 /// mode, or syncs to disk. Other calls are not counted, because their number depends on timing.
 const COUNTED: &str = "trace=%file,fchmod,fsync,fdatasync,syncfs";
 
-/// Whether to skip a test because strace is missing.
+/// Whether to skip a test because strace is missing, or may not trace.
 fn no_strace() -> bool {
-    let missing = Command::new("strace").arg("-V").output().is_err();
+    let trial = Command::new("strace").arg("true").output();
+    let missing = !trial.is_ok_and(|trial| trial.status.success());
     if missing {
         support::skip("some tests need strace");
     }
@@ -146,6 +117,7 @@ fn calls(n: usize) -> [u64; 2] {
     })
 }
 
+// tier: full
 #[test]
 #[ignore = "needs strace"]
 fn file_needs_at_most_five_system_calls() {
@@ -220,4 +192,28 @@ fn durable_agent_never_converges_on_failing_disk() {
     assert_eq!(output.status.code(), Some(1), "{said}");
     assert!(said.contains("a power failure could lose changes"), "{said}");
     assert!(!said.contains(" converged\n"), "{said}");
+}
+
+mod timing {
+    use super::*;
+
+    // tier: long
+    #[test]
+    #[ignore = "slow"]
+    fn idle_agent_with_1000_files_stays_asleep() {
+        let site = Site::apart();
+        let agent = at_rest(&site, 1000);
+        let handles = std::fs::read_dir(process(agent.pid()).join("fd")).expect("a process");
+        let targets = handles.filter_map(|handle| std::fs::read_link(handle.ok()?.path()).ok());
+        let instances = targets.filter(|to| to == Path::new("anon_inode:inotify")).count();
+        assert_eq!(instances, 1);
+        // The agent also watches the parent directories, so it wakes up when other tests create
+        // files there. Retry until one measurement has few wake-ups. An agent that polls would fail
+        // every measurement.
+        wait_for("three seconds with at most 10 wake-ups", || {
+            let before = switches(agent.pid());
+            std::thread::sleep(Duration::from_secs(3));
+            wake_ups(&before, &switches(agent.pid())).filter(|count| *count <= 10)
+        });
+    }
 }

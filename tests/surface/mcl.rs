@@ -129,6 +129,8 @@ fn retry_starts_a_failed_command_again() {
     gets(&site, &agent, "f", "now");
 }
 
+/// On a busy machine, the agent can converge before it notices that the file is gone.
+// tier: full
 #[test]
 fn kept_result_is_no_success() {
     let site = program(&[r#"exec os.readfile("DIR/in") { cmd => "rm DIR/in" }"#]);

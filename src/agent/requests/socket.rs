@@ -388,7 +388,7 @@ mod tests {
         let path = folder.path().to_owned();
         let client = tokio::task::spawn_blocking(move || {
             let mut stream = connect(&path).unwrap();
-            stream.set_read_timeout(Some(PATIENCE)).unwrap();
+            stream.set_read_timeout(Some(support::DEADLINE)).unwrap();
             stream.write_all(question(Topic::Status, true).as_bytes()).unwrap();
             let lines = BufReader::new(stream).lines().take(2);
             lines.collect::<Result<Vec<String>, _>>().unwrap()
@@ -411,7 +411,7 @@ mod tests {
         let path = folder.path().to_owned();
         let client = tokio::task::spawn_blocking(move || {
             let mut stream = connect(&path).unwrap();
-            stream.set_read_timeout(Some(PATIENCE)).unwrap();
+            stream.set_read_timeout(Some(support::DEADLINE)).unwrap();
             stream.write_all(question(Topic::Status, true).as_bytes()).unwrap();
             BufReader::new(stream).lines().count()
         });

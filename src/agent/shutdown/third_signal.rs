@@ -68,7 +68,7 @@ mod tests {
         }
         assert!(!listening.is_finished());
         raise(Signal::SIGTERM).unwrap();
-        let stage = timeout(4 * LIMIT, listening).await.unwrap().unwrap();
+        let stage = timeout(support::DEADLINE, listening).await.unwrap().unwrap();
         assert_eq!(stage.exit_code(0), 137);
     }
 }

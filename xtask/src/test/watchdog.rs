@@ -129,16 +129,35 @@ fn signal_marked(mark: &str, signal: Signal, spared: Option<Pid>) -> Vec<String>
 mod tests {
     use super::*;
 
-    async fn run_script(script: &str, seconds: u64) -> Ended {
-        run_with(script, seconds, OnStop::Kill).await
-    }
+    const SECONDS: u64 = 120;
 
-    async fn run_with(script: &str, seconds: u64, on_stop: OnStop) -> Ended {
+    fn shell(script: &str) -> Command {
         let mut command = Command::new("sh");
         command.args(["-c", script]);
+        command
+    }
+
+    async fn run_with(command: Command, on_stop: OnStop) -> Ended {
         let (_sender, stop) = Stop::new();
-        let limit = Limit { time: Duration::from_secs(seconds), stop: &stop, on_stop };
+        let limit = Limit { time: Duration::from_secs(SECONDS), stop: &stop, on_stop };
         run(command, limit).await.unwrap()
+    }
+
+    /// Runs a script, and lets its time run out as soon as it has created the file `$READY`.
+    async fn run_late(script: &str, on_stop: OnStop) -> Ended {
+        let folder = tempfile::tempdir().unwrap();
+        let ready = folder.path().join("ready");
+        let mut command = shell(script);
+        command.env("READY", &ready);
+        let skip_time = async {
+            while !ready.exists() {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+            tokio::time::pause();
+            tokio::time::advance(Duration::from_secs(SECONDS)).await;
+            tokio::time::resume();
+        };
+        tokio::join!(run_with(command, on_stop), skip_time).0
     }
 
     #[tokio::test]
@@ -147,30 +166,37 @@ mod tests {
         // to see exactly this command line.
         let script = "sleep 1000 & until grep -aq ^sleep /proc/$!/cmdline; do :; done; \
             printf failed; exit 3";
-        let ended = run_script(script, 100).await;
+        let ended = run_with(shell(script), OnStop::Kill).await;
         assert_eq!((ended.status.code(), &*ended.output), (Some(3), "failed\nkilled: sleep 1000"));
     }
 
     #[tokio::test]
     async fn silent_program_is_killed_with_its_processes() {
-        let ended = run_script("printf 'test a ... '; sleep 1000; true", 3).await;
+        let script = "printf 'test a ... '; sleep 1000 &
+            until grep -aq ^sleep /proc/$!/cmdline; do :; done; : >$READY; wait";
+        let ended = run_late(script, OnStop::Kill).await;
         assert!(!ended.status.success());
-        assert!(ended.output.starts_with("test a ... \nno result within 3 s"), "{}", ended.output);
+        assert!(
+            ended.output.starts_with("test a ... \nno result within 120 s"),
+            "{}",
+            ended.output
+        );
         assert!(ended.output.contains("\nkilled: sleep 1000"), "{}", ended.output);
     }
 
     #[tokio::test]
     async fn late_test_with_containers_gets_time_to_clean_up() {
         // A shell's background job, such as `cargo test &`, starts with SIGINT ignored.
-        let script = "env --default-signal=INT sleep 1000; sleep 1; printf 'cleaned up'; exit 3";
-        let ended = run_with(script, 3, OnStop::Finish).await;
+        let script = "env --default-signal=INT sh -c 'trap exit INT; : >$READY
+            while :; do sleep 0.1; done'; sleep 1; printf 'cleaned up'; exit 3";
+        let ended = run_late(script, OnStop::Finish).await;
         assert_eq!(ended.status.code(), Some(3));
-        assert!(ended.output.ends_with("cleaned up\nno result within 3 s"), "{}", ended.output);
+        assert!(ended.output.ends_with("cleaned up\nno result within 120 s"), "{}", ended.output);
     }
 
     #[tokio::test]
     async fn invalid_utf8_does_not_end_the_output() {
-        let ended = run_script(r"printf 'a\377\nb\n'", 100).await;
+        let ended = run_with(shell(r"printf 'a\377\nb\n'"), OnStop::Kill).await;
         assert!(ended.status.success());
         assert_eq!(ended.output, "a\u{fffd}\nb\n");
     }

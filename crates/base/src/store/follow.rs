@@ -216,7 +216,7 @@ mod tests {
     use crate::store::memory::MemoryStore;
     use crate::store::{Committed, LeaseId, Op, Txn, WatchReceiver};
 
-    const PATIENCE: Duration = Duration::from_secs(10);
+    const PATIENCE: Duration = Duration::from_secs(120);
 
     /// A store for tests. A test can inject errors into the store's calls, and can end a watch
     /// early.

@@ -655,14 +655,18 @@ mod tests {
         let waiting = futures_util::future::join_all((0..20).map(|_| endpoints.acquire()));
         let mut tries = 0;
         let counting = async {
-            // The listener closes each connection immediately.
-            while listener.accept().await.is_ok() {
+            let began = std::time::Instant::now();
+            while tries < 2 || began.elapsed() < Duration::from_secs(1) {
+                // The listener closes each connection immediately.
+                drop(listener.accept().await.unwrap());
                 tries += 1;
             }
         };
-        let both = async { tokio::join!(waiting, counting) };
-        assert!(timeout(Duration::from_secs(1), both).await.is_err(), "no etcd runs at this URL");
-        assert!((2..100).contains(&tries), "{tries} connections for 20 waiting callers");
+        tokio::select! {
+            _ = waiting => panic!("no etcd runs at this URL"),
+            () = counting => {}
+        }
+        assert!(tries < 100, "{tries} connections for 20 waiting callers");
     }
 
     #[tokio::test]

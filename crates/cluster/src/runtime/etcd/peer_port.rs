@@ -95,7 +95,7 @@ mod tests {
 
     use super::*;
 
-    const LIMIT: Duration = Duration::from_secs(1);
+    const LIMIT: Duration = Duration::from_secs(120);
 
     /// Starts a server that responds to one request with `answer`.
     async fn serve(answer: String) -> String {

@@ -246,6 +246,8 @@ async fn command_without_a_guard_always_runs() {
     }
 }
 
+/// On a busy machine, the clean-up can miss the time that the agent allows for it.
+// tier: full
 #[tokio::test]
 async fn whole_process_group_has_time_to_clean_up_on_cancel() {
     let dir = tempfile::tempdir().unwrap();

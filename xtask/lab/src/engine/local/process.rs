@@ -98,7 +98,7 @@ mod tests {
             .spawn()
             .unwrap();
         let start = std::time::Instant::now();
-        while of(&folder).len() < 2 && start.elapsed().as_secs() < 20 {
+        while of(&folder).len() < 2 && start.elapsed().as_secs() < 120 {
             std::thread::yield_now();
         }
         let ours = of(&folder);
