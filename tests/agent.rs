@@ -541,8 +541,7 @@ mod timing {
     }
 
     /// Each graph has eight commands that take one second each. The longest path through a graph
-    /// has at most three commands. This test is coarse; `cargo xtask bench` measures the overhead
-    /// precisely.
+    /// has at most three commands.
     #[test]
     fn graph_takes_as_long_as_its_longest_path() {
         let graphs = [

@@ -452,7 +452,7 @@ mod timing {
 
     use super::*;
 
-    /// `cargo xtask bench cluster` measures all cluster sizes.
+    /// `cargo xtask bench cluster` measures this precisely.
     // tier: long
     #[tokio::test(flavor = "multi_thread")]
     #[ignore = "needs etcd"]

@@ -258,7 +258,6 @@ mod timing {
 
     use super::*;
 
-    /// `cargo xtask bench timing` measures the overhead precisely.
     #[test]
     fn graph_takes_little_longer_than_its_critical_path() {
         let path = Duration::from_millis((3 * SLEEP).into());

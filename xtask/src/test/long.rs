@@ -47,7 +47,7 @@ pub(super) fn is_long(test: &Job) -> bool {
 pub(super) fn jobs(tests: &[Job]) -> Vec<(Part, Job)> {
     let store_chaos = format!("chaos --only store --seeds {}", seeds(1, 20));
     let mut jobs = vec![
-        (Part::Speed, Job::toolkit("heal", "bench heal", Load::Alone)),
+        (Part::Speed, Job::toolkit("heal", "bench engine --only repair --sizes 1000", Load::Alone)),
         (
             Part::Speed,
             Job::toolkit("stall", "bench cluster --rows stall --agents 500", Load::Alone),

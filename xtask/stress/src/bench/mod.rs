@@ -3,19 +3,12 @@
 //!
 //! The exit code reports only whether all work was done. Slow results do not make the command fail.
 
-mod aliases;
-mod archive;
 mod cluster;
-mod code;
 mod collect;
 mod engine;
 mod file_events;
-mod heal;
-mod server;
-mod site;
 mod table;
 mod timed;
-mod timing;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -37,101 +30,66 @@ pub(crate) struct Args {
     /// List the benchmarks
     #[arg(long)]
     list: bool,
-    /// How many rounds to measure [default: 20 for `cluster`, 3 for `server`, 6 for `site`,
-    /// otherwise 100]
+    /// How many rounds to measure [default: 20 for `cluster`, otherwise 100]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     rounds: Option<u32>,
-    #[command(flatten)]
-    cluster: cluster::Options,
-    /// The options of `cargo xtask bench engine`
+    /// With `cluster` or `collect`: run only these rows, for example `form,leader-fails`
+    ///
+    /// Optional rows run only if you name them.
+    ///
+    /// Rows of `bench cluster`:
+    ///   form           a cluster forms
+    ///   leader-fails   the leader is killed
+    ///   host-cost      what one host costs, among 50 and among many (optional)
+    ///   stall          many agents lose their leader, and their store stalls (optional)
+    ///   deploy-memory  memory use after many deploys (optional)
+    ///
+    /// Rows of `bench collect`:
+    ///   export         an export reaches other hosts
+    ///   discovery      lists follow a backend that changes, fails and dies, beside Consul
+    #[arg(verbatim_doc_comment, long, value_delimiter = ',', value_name = "ROWS")]
+    rows: Vec<String>,
+    /// The agents in the rows `host-cost` and `stall`, including the voters
+    #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u16).range(4..=1_000))]
+    agents: u16,
+    /// The row `export` runs once for each of these numbers of collecting hosts
+    #[arg(long, value_delimiter = ',', default_values_t = [3, 30])]
+    #[arg(value_name = "NUMBERS", value_parser = clap::value_parser!(u16).range(1..=200))]
+    collectors: Vec<u16>,
     #[command(flatten)]
     engine: engine::Options,
-    #[command(flatten)]
-    collect: collect::Options,
-    #[command(flatten)]
-    site: site::Options,
-    /// For `bench archive`: the number of paths in the release
-    #[arg(long, value_name = "NUMBER", default_value_t = archive::PATHS)]
-    paths: usize,
+    /// With `engine` or `collect`: append each result to this file as JSON
+    #[arg(long, value_name = "FILE")]
+    json: Option<PathBuf>,
     /// Measure this quorate binary instead of building a new one
     #[arg(long, value_name = "PATH", env = "QUORATE_AGENT", hide_env_values = true)]
     agent: Option<PathBuf>,
 }
 
-/// A benchmark.
-struct Row {
+struct Benchmark {
     name: &'static str,
     about: &'static str,
-    run: fn(agent: &Path, args: &Args) -> anyhow::Result<ExitCode>,
+    run: fn(agent: &Path, args: &Args) -> anyhow::Result<()>,
 }
 
 /// The default number of rounds.
 const ROUNDS: u32 = 100;
-/// The default number of rounds for `cargo xtask bench cluster`, where each round takes seconds.
-const CLUSTER_ROUNDS: u32 = 20;
-/// The default number of rounds for `cargo xtask bench server`, where each round starts two nodes.
-const SERVER_ROUNDS: u32 = 3;
-/// The default number of rounds for `cargo xtask bench site`. Each of its three graph files then
-/// runs first twice.
-const SITE_ROUNDS: u32 = 6;
 
-const ROWS: [Row; 9] = [
-    Row {
-        name: "heal",
-        about: "time to restore a deleted or edited file",
-        run: |agent, args| heal::run(agent, args.rounds.unwrap_or(ROUNDS)),
-    },
-    Row {
-        name: "timing",
-        about: "scheduling overhead, measured with graphs of `sleep` commands",
-        run: |agent, args| timing::run(agent, args.rounds.unwrap_or(ROUNDS)),
-    },
-    Row {
+const BENCHMARKS: [Benchmark; 3] = [
+    Benchmark {
         name: "engine",
-        about: "time to create, check and repair many files, compared with other tools",
-        run: |agent, args| engine::run(agent, &args.engine, args.rounds.unwrap_or(ROUNDS)),
+        about: "time to create, check and repair many files, compared with CFEngine",
+        run: engine::run,
     },
-    Row {
+    Benchmark {
         name: "cluster",
-        about: "time to form, recover and restart a cluster, compared with plain etcd",
-        run: |agent, args| {
-            cluster::run(agent, &args.cluster, args.rounds.unwrap_or(CLUSTER_ROUNDS))
-        },
+        about: "time to form a cluster and to replace its leader, compared with plain etcd",
+        run: cluster::run,
     },
-    Row {
+    Benchmark {
         name: "collect",
-        about: "time until exports reach other hosts, compared with a plain etcd watch",
-        run: |agent, args| {
-            let json = args.engine.json.as_deref();
-            let rounds = args.rounds.unwrap_or(ROUNDS);
-            collect::run(agent, &args.cluster.rows, &args.collect, json, rounds)
-        },
-    },
-    Row {
-        name: "server",
-        about: "time to set up, check and repair a web server, compared with a shell script",
-        run: |agent, args| {
-            server::run(agent, args.rounds.unwrap_or(SERVER_ROUNDS), args.engine.json.as_deref())
-        },
-    },
-    Row {
-        name: "site",
-        about: "the cost of a site on one host, and of a plan for many hosts",
-        run: |agent, args| {
-            let json = args.engine.json.as_deref();
-            let rounds = args.rounds.unwrap_or(SITE_ROUNDS);
-            site::run(agent, &args.cluster.rows, &args.site, json, rounds)
-        },
-    },
-    Row {
-        name: "archive",
-        about: "the cost of unpacking, watching and removing a large release, compared with tar",
-        run: |agent, args| archive::run(agent, args.paths, args.engine.json.as_deref()),
-    },
-    Row {
-        name: "code",
-        about: "size of the debug agent's machine code, which decides the time of a build",
-        run: |agent, args| code::run(agent, args.engine.json.as_deref()),
+        about: "time until exports reach other hosts, compared with plain etcd and with Consul",
+        run: collect::run,
     },
 ];
 
@@ -159,19 +117,14 @@ fn chosen<T: Copy>(rows: &Rows<T>, named: &[String]) -> anyhow::Result<Vec<(&'st
     check_names(&known, named)?;
     let wanted = rows.iter().filter(|(name, usual, _)| match named.is_empty() {
         true => *usual,
-        false => is_named(name, named),
+        false => named.iter().any(|wanted| wanted == name),
     });
     Ok(wanted.map(|(name, _, measure)| (*name, *measure)).collect())
 }
 
-/// Whether `named` contains the name of `row` or its alias.
-fn is_named(row: &str, named: &[String]) -> bool {
-    named.iter().any(|name| aliases::resolve(name) == row)
-}
-
 /// Fails if a name in `named` selects none of the `known` rows.
 fn check_names(known: &[&str], named: &[String]) -> anyhow::Result<()> {
-    if let Some(unknown) = named.iter().find(|name| !known.contains(&aliases::resolve(name))) {
+    if let Some(unknown) = named.iter().find(|name| !known.contains(&name.as_str())) {
         bail!("there is no row `{unknown}`; rows are {}", known.join(", "));
     }
     Ok(())
@@ -180,25 +133,22 @@ fn check_names(known: &[&str], named: &[String]) -> anyhow::Result<()> {
 /// Runs a benchmark, or lists all benchmarks.
 pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
     if let Some(folder) = &args.engine.serve {
-        return engine::serve(folder);
-    }
-    if let Some(folder) = &args.site.write_sites {
-        return site::write_sites(&args.site, folder);
-    }
-    if let (Some(name), false) = (&args.name, args.list) {
-        let row = ROWS.iter().find(|row| row.name == *name).ok_or_else(|| {
+        engine::serve(folder)?;
+    } else if let (Some(name), false) = (&args.name, args.list) {
+        let Some(benchmark) = BENCHMARKS.iter().find(|benchmark| benchmark.name == name) else {
             let message = format!("there is no benchmark `{name}`; see --list");
-            Exit::error(Exit::ABSENT, message)
-        })?;
+            return Err(Exit::error(Exit::ABSENT, message));
+        };
         let agent = match &args.agent {
             Some(agent) => agent.clone(),
-            None if row.name == "code" => code::debug_agent()?,
             None => image::dist_agent()?,
         };
-        return (row.run)(&agent, &args);
-    }
-    for Row { name, about, .. } in ROWS {
-        println!("{name:8} {about}");
+        let agent = fs::canonicalize(agent).context("cannot find the agent binary")?;
+        (benchmark.run)(&agent, &args)?;
+    } else {
+        for Benchmark { name, about, .. } in BENCHMARKS {
+            println!("{name:8} {about}");
+        }
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -207,18 +157,17 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
 mod tests {
     use super::*;
 
-    const ROWS: [(&str, bool, ()); 2] = [("leader-fails", true, ()), ("soak", false, ())];
+    const ROWS: [(&str, bool, ()); 2] = [("form", true, ()), ("stall", false, ())];
 
     #[test]
-    fn row_is_selected_by_name_or_alias() {
-        for name in ["soak", "A26"] {
-            assert_eq!(chosen(&ROWS, &[name.to_owned()]).unwrap(), [("soak", ())]);
-        }
+    fn optional_row_runs_only_if_it_is_named() {
+        assert_eq!(chosen(&ROWS, &[]).unwrap(), [("form", ())]);
+        assert_eq!(chosen(&ROWS, &["stall".to_owned()]).unwrap(), [("stall", ())]);
     }
 
     #[test]
-    fn alias_of_another_benchmark_is_rejected() {
-        let error = chosen(&ROWS, &["S7".to_owned()]).unwrap_err();
-        assert_eq!(error.to_string(), "there is no row `S7`; rows are leader-fails, soak");
+    fn row_of_another_benchmark_is_rejected() {
+        let error = chosen(&ROWS, &["repair".to_owned()]).unwrap_err();
+        assert_eq!(error.to_string(), "there is no row `repair`; rows are form, stall");
     }
 }

@@ -76,7 +76,7 @@ const VOTERS: &str = "3";
 pub(crate) struct Args {
     /// Random seeds, for example `7` or `1..200` (inclusive). Each seed generates one schedule of
     /// faults
-    #[arg(long, alias = "seed", default_value = "1..10", value_parser = seeds)]
+    #[arg(long, default_value = "1..10", value_parser = seeds)]
     seeds: RangeInclusive<u64>,
     /// How long to inject faults in each test
     #[arg(long = "for", value_name = "DURATION", default_value = "30s")]
@@ -99,8 +99,8 @@ pub(crate) struct Args {
     /// Run only this test [default: both tests for each seed]
     #[arg(long, value_enum, value_name = "TEST", conflicts_with = "kinds")]
     only: Option<Subject>,
-    /// In the `files` test, run this quorate binary on every second host. The files of those hosts
-    /// are checked only after each fault has ended
+    /// In the `files` test, run this quorate binary of the previous generation on every second
+    /// host. Before the operator's edits, those hosts must refuse a deploy, and are then upgraded
     #[arg(long, value_name = "PATH")]
     older_agent: Option<PathBuf>,
     /// In the `files` test, freeze processes until their 60-second leases really expire, instead of

@@ -17,9 +17,6 @@ use super::{Process, send};
 pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
 /// Time between two requests for an agent's status.
 const ASK_EVERY: Duration = Duration::from_millis(5);
-/// To stop an agent immediately, the toolkit sends it two signals. This is the pause between them.
-/// With a shorter pause, the kernel may merge the two signals into one.
-const SIGNAL_GAP: Duration = Duration::from_millis(200);
 
 /// An agent. Dropping it kills the process.
 pub(crate) struct Agent {
@@ -54,15 +51,22 @@ impl Agent {
         Agent { follows_deploys: true, ..self }
     }
 
+    /// Sets the program for the next start.
+    pub(crate) fn replace_program(&mut self, program: &Path) {
+        program.clone_into(&mut self.program);
+    }
+
     /// The path of a file in the agent's folder. The agent uses `graph.yaml`, `log` and `state`.
     pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.folder.join(name)
     }
 
-    /// Replaces the agent's graph file atomically, as editors do. Returns the time of the change.
-    pub(crate) fn graph(&self, text: &str) -> anyhow::Result<Instant> {
+    /// Replaces the agent's graph file atomically, as editors do.
+    pub(crate) fn graph(&self, text: &str) -> anyhow::Result<()> {
         fs::create_dir_all(&self.folder)?;
-        replace(&self.path("graph.yaml"), text)
+        let draft = self.path("graph.new");
+        fs::write(&draft, text)?;
+        Ok(fs::rename(draft, self.path("graph.yaml"))?)
     }
 
     /// Starts the agent. It inherits no environment variables from this process.
@@ -127,14 +131,6 @@ impl Agent {
         self.process.take().context("the agent is not running")?.stop()
     }
 
-    /// Asks the agent to stop at once, even if resources are still running. Waits until the agent
-    /// has exited.
-    pub(crate) fn stop_now(&mut self) -> anyhow::Result<()> {
-        self.process()?.signal(Signal::SIGTERM)?;
-        thread::sleep(SIGNAL_GAP);
-        self.stop()
-    }
-
     /// The output of `quorate status --json`.
     pub(crate) fn status(&self) -> anyhow::Result<Value> {
         let mut command = Command::new(&self.program);
@@ -152,29 +148,5 @@ impl Agent {
             thread::sleep(ASK_EVERY);
         }
         Ok(())
-    }
-}
-
-/// Replaces a file atomically, so that nobody reads an incomplete one. Returns the time of the
-/// change.
-pub(crate) fn replace(file: &Path, text: &str) -> anyhow::Result<Instant> {
-    let draft = file.with_extension("new");
-    fs::write(&draft, text)?;
-    let replaced = Instant::now();
-    fs::rename(&draft, file)?;
-    Ok(replaced)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn replacement_time_is_taken_before_the_file_appears() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("value");
-        let before = Instant::now();
-        let replaced = replace(&file, "1\n").unwrap();
-        assert!(replaced >= before && fs::read_to_string(&file).unwrap() == "1\n");
     }
 }

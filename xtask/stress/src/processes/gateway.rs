@@ -101,17 +101,9 @@ impl Gateway {
 
     /// The number of voters in this member's view of the member list.
     pub(crate) fn voters(&self) -> usize {
-        self.members().iter().filter(|member| member["isLearner"] != true).count()
-    }
-
-    /// The number of learners in this member's view of the member list.
-    pub(crate) fn learners(&self) -> usize {
-        self.members().iter().filter(|member| member["isLearner"] == true).count()
-    }
-
-    fn members(&self) -> Vec<Value> {
         let answer = self.ask("/v3/cluster/member/list", &json!({}), DESCRIBES).unwrap_or_default();
-        answer["members"].as_array().cloned().unwrap_or_default()
+        let members = answer["members"].as_array().into_iter().flatten();
+        members.filter(|member| member["isLearner"] != true).count()
     }
 
     fn text(&self, request: &str, body: &str, within: Duration) -> anyhow::Result<String> {
@@ -267,7 +259,7 @@ mod tests {
 
     #[test]
     fn answers_and_rejections_are_told_apart() {
-        let within = Duration::from_secs(10);
+        let within = crate::processes::agent::PATIENCE;
         let good = server(&["HTTP/1.0 200 OK\r\nA: b\r\n\r\n{\"count\":\"3\"}"], Duration::ZERO);
         assert_eq!(good.count("/a/", within).unwrap(), 3);
         let bad = server(&["HTTP/1.0 400 Bad Request\r\n\r\nno such member"], Duration::ZERO);

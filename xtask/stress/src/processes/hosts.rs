@@ -4,10 +4,11 @@
 use std::fs;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitStatus, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
+use nix::sys::signal::Signal;
 use serde_json::json;
 
 use super::certificates::Certificates;
@@ -35,15 +36,13 @@ pub(crate) struct Programs {
     pub(crate) etcd: PathBuf,
     /// The certificate files that all hosts share, or `None` without TLS.
     pub(crate) certificates: Option<Certificates>,
-    /// etcd's heartbeat interval and election timeout in milliseconds, or `None` for the defaults.
-    pub(crate) timers: Option<(u32, u32)>,
 }
 
 impl Programs {
     /// Settings for hosts that run only etcd, without an agent and without TLS.
     pub(crate) fn etcd_alone(etcd: &Path) -> Programs {
         let (agent, etcd) = (PathBuf::new(), etcd.to_owned());
-        Programs { agent, etcd, certificates: None, timers: None }
+        Programs { agent, etcd, certificates: None }
     }
 
     fn url(&self, port: u16) -> String {
@@ -82,7 +81,7 @@ impl Host {
 
     /// The agent's state directory. The agent rejects a state directory that contains unrelated
     /// files, so the host's folder itself cannot be used.
-    pub(crate) fn state(&self) -> PathBuf {
+    fn state(&self) -> PathBuf {
         self.folder.join("state")
     }
 
@@ -126,15 +125,6 @@ impl Host {
         self.run(command)
     }
 
-    /// Runs a second agent on this host's state directory. Returns its exit status and how long it
-    /// ran.
-    pub(crate) fn second(&self, programs: &Programs) -> anyhow::Result<(ExitStatus, Duration)> {
-        let start = Instant::now();
-        let mut command = self.command(programs, 1, &[]);
-        let output = command.stdin(Stdio::null()).output().context("cannot start an agent")?;
-        Ok((output.status, start.elapsed()))
-    }
-
     fn agent_program(&self, programs: &Programs) -> Command {
         let Some(processors) = &self.processors else { return Command::new(&programs.agent) };
         let mut command = Command::new("taskset");
@@ -153,20 +143,11 @@ impl Host {
             command.arg("--cert-file").arg(&files.cert).arg("--key-file").arg(&files.key);
             command.arg("--trusted-ca-file").arg(&files.authority);
         }
-        if let Some((heartbeat, election)) = programs.timers {
-            command.args(["--etcd-heartbeat", &heartbeat.to_string()]);
-            command.args(["--etcd-election", &election.to_string()]);
-        }
         if !seeds.is_empty() {
             command.args(["--seeds", &seeds.join(",")]);
         }
         command.arg("empty");
         command
-    }
-
-    /// Runs `quorate cluster` with these arguments on this host.
-    pub(crate) fn cluster(&self, programs: &Programs, words: &[&str]) -> anyhow::Result<()> {
-        self.command_exits(programs, &[&["cluster"], words].concat(), &[0])
     }
 
     /// Deploys a directory from this host, and waits until all hosts have converged.
@@ -182,7 +163,7 @@ impl Host {
     }
 
     /// Runs a command on this host. Fails unless its exit code is in `codes`.
-    pub(crate) fn command_exits(
+    fn command_exits(
         &self,
         programs: &Programs,
         words: &[&str],
@@ -240,7 +221,6 @@ impl Host {
         let data = self.folder.join("data");
         let (data, client) = (data.to_string_lossy(), programs.url(self.client));
         let peer = programs.url(self.peer);
-        let (heartbeat, election) = programs.timers.unwrap_or((100, 1000));
         for (flag, value) in [
             ("name", self.name.as_str()),
             ("data-dir", &data),
@@ -262,8 +242,8 @@ impl Host {
             ("max-txn-ops", "512"),
             ("grpc-keepalive-min-time", "1s"),
             ("snapshot-count", "10000"),
-            ("heartbeat-interval", &heartbeat.to_string()),
-            ("election-timeout", &election.to_string()),
+            ("heartbeat-interval", "100"),
+            ("election-timeout", "1000"),
         ] {
             command.arg(format!("--{flag}={value}"));
         }
@@ -276,18 +256,6 @@ impl Host {
         }
         // Remove the socket that a killed etcd leaves behind.
         drop(fs::remove_file(&self.socket));
-        self.run(command)
-    }
-
-    /// Starts `etcdctl watch` on the agents' key prefix.
-    fn watcher(&mut self, programs: &Programs, url: &str) -> anyhow::Result<()> {
-        let mut command = Command::new(programs.etcd.with_file_name("etcdctl"));
-        command.env("ETCDCTL_API", "3").args(["--endpoints", url]);
-        if let Some(files) = &programs.certificates {
-            command.arg("--cert").arg(&files.cert).arg("--key").arg(&files.key);
-            command.arg("--cacert").arg(&files.authority);
-        }
-        command.args(["watch", "--prefix", "quorate/"]);
         self.run(command)
     }
 
@@ -306,11 +274,13 @@ impl Host {
         self.process()?.children()?.first().copied().context("the agent runs no etcd")
     }
 
-    /// Waits until the host's process exits by itself.
-    pub(crate) fn wait(&mut self, within: Duration) -> anyhow::Result<(ExitStatus, Duration)> {
-        let ended = self.process.as_mut().context("the host is not running")?.wait(within)?;
-        self.process = None;
-        Ok(ended)
+    /// Sends SIGINT to the host's agent, and waits until it has exited.
+    pub(crate) fn interrupt(&mut self, within: Duration) -> anyhow::Result<()> {
+        let mut process = self.process.take().context("the host is not running")?;
+        process.signal(Signal::SIGINT)?;
+        let status = process.wait(within)?;
+        ensure!(status.success(), "an agent that was interrupted ended with {status}");
+        Ok(())
     }
 
     /// Kills the host's process and waits until its ports are free. If the process is an agent, its
@@ -333,14 +303,11 @@ impl Drop for Host {
     }
 }
 
-/// Starts all agents at once. Waits until the cluster has `size` voters and each voter can answer a
+/// Starts all agents at once. Waits until all hosts are voters and can answer a
 /// read request. The first agent creates the cluster.
-pub(crate) fn form(
-    programs: &Programs,
-    hosts: &mut [Host],
-    size: usize,
-) -> anyhow::Result<Duration> {
+pub(crate) fn form(programs: &Programs, hosts: &mut [Host]) -> anyhow::Result<Duration> {
     let start = Instant::now();
+    let size = hosts.len();
     let first = hosts.first().context("no hosts")?;
     let seed = [first.url(programs)];
     for (number, host) in hosts.iter_mut().enumerate() {
@@ -355,28 +322,19 @@ pub(crate) fn form(
 }
 
 /// How many hosts answer a linearizable read.
-pub(crate) fn serving(hosts: &[Host]) -> usize {
+fn serving(hosts: &[Host]) -> usize {
     hosts.iter().filter(|host| host.gateway().serves(SOON)).count()
 }
 
 /// Forms an etcd cluster without agents, as an administrator's script would. Benchmarks compare the
 /// agents with this baseline. The function starts one etcd. Each further voter is then added as a
-/// learner, started and promoted. The remaining hosts act as minimal clients, which only watch
-/// keys.
-pub(crate) fn script(
-    programs: &Programs,
-    hosts: &mut [Host],
-    size: usize,
-) -> anyhow::Result<Duration> {
+/// learner, started and promoted.
+pub(crate) fn script(programs: &Programs, hosts: &mut [Host]) -> anyhow::Result<Duration> {
     let start = Instant::now();
-    let (members, watchers) = hosts.split_at_mut(size);
-    let Some((first, others)) = members.split_first_mut() else { bail!("no hosts") };
+    let Some((first, others)) = hosts.split_first_mut() else { bail!("no hosts") };
     let mut list = first.entry(programs);
     first.etcd(programs, &list, "new")?;
     let leader = first.gateway();
-    for host in watchers {
-        host.watcher(programs, &first.url(programs))?;
-    }
     until("the first member", start, FORMED, || leader.serves(SOON))?;
     for host in others {
         let body = json!({"peerURLs": [programs.url(host.peer)], "isLearner": true});

@@ -74,14 +74,14 @@ impl Process {
         !matches!(self.child.try_wait(), Ok(None))
     }
 
-    /// Waits until the process exits by itself. Returns its exit status and the time waited.
-    pub(crate) fn wait(&mut self, within: Duration) -> anyhow::Result<(ExitStatus, Duration)> {
+    /// Waits until the process exits by itself. Returns its exit status.
+    fn wait(&mut self, within: Duration) -> anyhow::Result<ExitStatus> {
         let mut status = None;
-        let took = until("the exit of a process", Instant::now(), within, || {
+        until("the exit of a process", Instant::now(), within, || {
             status = self.child.try_wait().ok().flatten();
             status.is_some()
         })?;
-        Ok((status.context("no exit status")?, took))
+        status.context("no exit status")
     }
 
     /// Asks the process to stop, and waits until it has exited.
@@ -158,7 +158,7 @@ mod tests {
         let mut command = Command::new("/bin/sh");
         command.args(["-c", "echo started; sleep 600 & wait"]);
         let process = Process::start(&mut command, &log).unwrap();
-        let within = Duration::from_secs(10);
+        let within = agent::PATIENCE;
         let has_child = || process.children().is_ok_and(|all| all.len() == 1);
         until("a child", Instant::now(), within, has_child).unwrap();
         process.signal_children(Signal::SIGKILL).unwrap();
@@ -174,7 +174,7 @@ mod tests {
         let mut command = Command::new("/bin/sh");
         command.args(["-c", "exit 3"]);
         let mut process = Process::start(&mut command, &folder.path().join("log")).unwrap();
-        let (status, _) = process.wait(Duration::from_secs(10)).unwrap();
+        let status = process.wait(agent::PATIENCE).unwrap();
         assert_eq!(status.code(), Some(3));
     }
 }

@@ -1,10 +1,9 @@
-//! Asks the kernel how much memory and processor time a process uses, and how many files it has
-//! open.
+//! Asks the kernel how much memory and processor time a process uses, and how often it wakes up.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -18,8 +17,6 @@ pub(crate) struct Usage {
     pub(crate) mapped_kib: u64,
     /// Processor time since the process started.
     pub(crate) cpu: Duration,
-    pub(crate) open_files: usize,
-    pub(crate) inotify_instances: usize,
     /// Number of voluntary context switches of each thread.
     sleeps: BTreeMap<OsString, u64>,
 }
@@ -39,11 +36,6 @@ impl Usage {
             usage.memory_kib = field(&status, "VmRSS:").unwrap_or(usage.memory_kib);
             usage.mapped_kib = field(&status, "RssFile:").unwrap_or(usage.mapped_kib);
         }
-        for file in fs::read_dir(folder.join("fd"))? {
-            let target = fs::read_link(file?.path()).unwrap_or_default();
-            usage.open_files += 1;
-            usage.inotify_instances += usize::from(target == Path::new("anon_inode:inotify"));
-        }
         Ok(usage)
     }
 
@@ -57,13 +49,6 @@ impl Usage {
         let ended = before.sleeps.keys().filter(|thread| !self.sleeps.contains_key(*thread));
         self.sleeps.iter().map(since).sum::<u64>() + ended.count() as u64
     }
-}
-
-/// The bytes that a process has written to disks. The kernel counts each page when it gets dirty.
-pub(crate) fn disk_writes(process: u32) -> anyhow::Result<u64> {
-    let path = format!("/proc/{process}/io");
-    let text = fs::read_to_string(&path).with_context(|| format!("cannot read {path}"))?;
-    field(&text, "write_bytes:").with_context(|| format!("{path} has no `write_bytes`"))
 }
 
 /// Reads the number from the line that starts with `name`.
@@ -83,8 +68,6 @@ fn cpu(stat: &str) -> Option<Duration> {
 
 #[cfg(test)]
 mod tests {
-    use nix::sys::inotify::{InitFlags, Inotify};
-
     use super::*;
 
     #[test]
@@ -95,11 +78,9 @@ mod tests {
     }
 
     #[test]
-    fn usage_includes_memory_and_inotify_instances() {
-        let _instance = Inotify::init(InitFlags::IN_CLOEXEC).unwrap();
+    fn usage_includes_memory() {
         let usage = Usage::of(std::process::id()).unwrap();
-        assert!(usage.memory_kib > 100 && usage.inotify_instances > 0, "{usage:?}");
-        assert!(usage.open_files > usage.inotify_instances, "{usage:?}");
+        assert!(usage.memory_kib > 100, "{usage:?}");
     }
 
     #[test]

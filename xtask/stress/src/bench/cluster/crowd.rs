@@ -7,8 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 
-use super::write_gaps::TRY;
-use super::{Bench, FAILED};
+use super::{Bench, FAILED, TRY};
 use crate::processes::gateway;
 use crate::processes::hosts::{Host, Programs};
 use crate::processes::until;
@@ -64,15 +63,8 @@ fn several_users(agents: usize) -> anyhow::Result<bool> {
     Ok(!enough)
 }
 
-/// Whether the voters have processors of their own.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Processors {
-    Shared,
-    /// As on real hosts. Otherwise, hundreds of busy clients leave etcd no time for its heartbeats.
-    Apart,
-}
-
-/// Gives half of the allowed processors to the voters, and the others to the clients.
+/// Gives half of the allowed processors to the voters, and the others to the clients. Otherwise,
+/// hundreds of busy clients leave etcd no time for its heartbeats.
 fn divide_processors(hosts: &mut [Host]) -> anyhow::Result<()> {
     let status = fs::read_to_string("/proc/self/status")?;
     let list = status.lines().find_map(|line| line.strip_prefix("Cpus_allowed_list:"));
@@ -111,16 +103,10 @@ pub(super) struct Crowd<'a> {
 
 impl<'a> Crowd<'a> {
     /// Prepares this number of hosts, and starts only the voters.
-    pub(super) fn of_voters(
-        bench: &'a Bench,
-        count: usize,
-        processors: Processors,
-    ) -> anyhow::Result<Self> {
+    pub(super) fn of_voters(bench: &'a Bench, count: usize) -> anyhow::Result<Self> {
         let (programs, folder) = (&bench.programs, bench.fresh()?);
         let mut hosts = Host::set(count, &folder)?;
-        if processors == Processors::Apart {
-            divide_processors(&mut hosts)?;
-        }
+        divide_processors(&mut hosts)?;
         for folder in folder.ancestors().take(2) {
             fs::set_permissions(folder, Permissions::from_mode(0o711))?;
         }
@@ -155,7 +141,7 @@ impl<'a> Crowd<'a> {
     }
 
     /// How many agents hold their host names.
-    pub(super) fn claims(&self) -> anyhow::Result<usize> {
+    fn claims(&self) -> anyhow::Result<usize> {
         self.hosts[0].gateway().count(CLAIMS, FAILED)
     }
 
@@ -164,7 +150,7 @@ impl<'a> Crowd<'a> {
     }
 
     /// The store's revision, which increases with every write.
-    pub(super) fn revision(&self) -> anyhow::Result<u64> {
+    fn revision(&self) -> anyhow::Result<u64> {
         let range = gateway::range("/nothing/");
         let answer = self.hosts[0].gateway().ask("/v3/kv/range", &range, FAILED)?;
         gateway::number(&answer["header"]["revision"]).context("no revision")

@@ -6,8 +6,8 @@
 
 use std::time::{Duration, Instant};
 
-use super::Bench;
-use super::crowd::{Crowd, Processors, VOTERS, wait_for};
+use super::crowd::{Crowd, VOTERS, wait_for};
+use super::{Bench, FAILED};
 use crate::processes::usage::Usage;
 
 const SMALL: usize = 50;
@@ -71,7 +71,7 @@ impl Step {
 pub(super) fn small_and_large(bench: &Bench) -> anyhow::Result<()> {
     println!("host-cost: hosts step      processor ms  requests  events    bytes  own KiB");
     let small = count(bench, SMALL)?;
-    let large = count(bench, usize::from(bench.options.agents))?;
+    let large = count(bench, bench.agents)?;
     let ratio = large.as_secs_f64() / small.as_secs_f64();
     println!("host-cost: the large cluster joins in {ratio:.1} times the time of the small one");
     Ok(())
@@ -79,7 +79,7 @@ pub(super) fn small_and_large(bench: &Bench) -> anyhow::Result<()> {
 
 /// Prints the counts, and returns how long the join has taken.
 fn count(bench: &Bench, hosts: usize) -> anyhow::Result<Duration> {
-    let mut crowd = Crowd::of_voters(bench, hosts, Processors::Apart)?;
+    let mut crowd = Crowd::of_voters(bench, hosts)?;
     let applied = |crowd: &Crowd<'_>, version| {
         wait_for("the deploy on all hosts", Instant::now(), || crowd.has_applied(version))
     };
@@ -104,7 +104,7 @@ fn count(bench: &Bench, hosts: usize) -> anyhow::Result<Duration> {
 
     // A host that leaves withdraws its export. Then it publishes the export again.
     let before = Reading::of(&crowd)?;
-    super::resizing::interrupt(&mut crowd.hosts[VOTERS])?;
+    crowd.hosts[VOTERS].interrupt(FAILED)?;
     wait_for("the withdrawal", Instant::now(), || crowd.collected().len() < hosts)?;
     crowd.start(VOTERS)?;
     applied(&crowd, 2)?;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use nix::sys::signal::Signal;
 
-use super::crowd::{Crowd, Processors, VOTERS, wait_for};
+use super::crowd::{Crowd, VOTERS, wait_for};
 use super::{Bench, leader};
 
 /// Longer than the lease of a host name.
@@ -17,7 +17,7 @@ const WINDOW: Duration = Duration::from_secs(10);
 const WINDOWS_MAX: usize = 12;
 
 pub(super) fn during_deploys(bench: &Bench) -> anyhow::Result<()> {
-    let mut crowd = Crowd::of_voters(bench, usize::from(bench.options.agents), Processors::Apart)?;
+    let mut crowd = Crowd::of_voters(bench, bench.agents)?;
     let hosts = crowd.hosts.len();
     crowd.store(1)?;
     crowd.join()?;

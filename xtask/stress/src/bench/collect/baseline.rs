@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 
 use super::HostTimes;
-use super::members::{Client, put};
+use super::members::Client;
 use crate::processes::agent::PATIENCE;
 
 /// Pause before the next value is exported, so that all hosts can process the previous value.
@@ -67,7 +67,7 @@ pub(super) fn raw(
     let folder = folder.join(format!("{syncs:?}"));
     fs::create_dir_all(&folder)?;
     let watch = |(n, one): (usize, &Client)| {
-        one.watch(&key, Some(Output::new(folder.join(n.to_string()), syncs)?))
+        one.watch(&key, Output::new(folder.join(n.to_string()), syncs)?)
     };
     let all: Vec<_> = to.iter().enumerate().map(watch).collect::<anyhow::Result<_>>()?;
 
@@ -75,7 +75,7 @@ pub(super) fn raw(
     for round in 0..rounds {
         std::thread::sleep(GAP);
         let began = Instant::now();
-        from.write(&[put(&key, round.to_string().as_bytes())])?;
+        from.write(&key, &round.to_string())?;
         let took = all.iter().map(|moments| {
             let seen = moments.recv_timeout(PATIENCE).context("a watch missed a change")?;
             Ok(seen.saturating_duration_since(began))

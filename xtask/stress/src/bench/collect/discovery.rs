@@ -19,14 +19,13 @@ use crate::processes::agent::Agent;
 use crate::processes::free_port;
 
 pub(super) const LISTS: usize = 3;
-pub(super) const PORT_ROW: &str = "discovery closed port";
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const INTERVAL_SAMPLES: u32 = 9;
 const CHECK_TIMEOUT_MS: u16 = 30_000;
 /// Lets all hosts finish their work on one change before the next one.
 const CHANGE_GAP: Duration = Duration::from_millis(300);
 /// How often the port closes, and how often the host dies. Each time takes seconds.
-pub(super) const FAILURES: u32 = 5;
+const FAILURES: u32 = 5;
 
 /// The host whose service the lists name.
 pub(super) trait Backend {
@@ -50,7 +49,7 @@ resources:
   value: [{{name: backend, any: {mark}, export: {{while: 'probe[health]', lifetime: 2s}}}}]
 "
         );
-        self.graph(&graph).map(drop)
+        self.graph(&graph)
     }
 
     fn kill(&mut self) {
@@ -59,7 +58,7 @@ resources:
 }
 
 /// A graph that writes the marks of all backends into the file `list`.
-pub(super) fn gathers(list: &Path) -> String {
+fn gathers(list: &Path) -> String {
     let content = "{% for e in exports %}{{ e.fields.any }}{% endfor %}";
     format!(
         "language: 3
@@ -73,7 +72,7 @@ collect:
 }
 
 /// The time from `began` until the last list has this text.
-pub(super) fn time_until(lists: &Files, text: &str, began: Instant) -> anyhow::Result<Duration> {
+fn time_until(lists: &Files, text: &str, began: Instant) -> anyhow::Result<Duration> {
     lists.until_all_hold(text, began)?.into_iter().max().context("there is no list")
 }
 
@@ -89,7 +88,7 @@ impl Times {
     fn rows(&self) -> [(&'static str, &[Duration]); 4] {
         [
             ("discovery change", &self.change),
-            (PORT_ROW, &self.closed_port),
+            ("discovery closed port", &self.closed_port),
             ("discovery failed check", &self.failed_check),
             ("discovery dead host", &self.dead_host),
         ]
@@ -99,7 +98,7 @@ impl Times {
 pub(super) fn beside_consul(bench: &mut Bench) -> anyhow::Result<()> {
     let ours = of_agents(bench)?;
     let mut theirs = None;
-    if lab::paths::is_installed(consul::PROGRAM) {
+    if which::which(consul::PROGRAM).is_ok() {
         let folder = bench.folder.join(consul::PROGRAM);
         let lists = list_paths(&folder)?;
         theirs = Some(measure(&mut Consul::with_servers(&folder, &lists)?, lists, bench.rounds)?);
@@ -110,14 +109,14 @@ pub(super) fn beside_consul(bench: &mut Bench) -> anyhow::Result<()> {
     for (at, (scenario, times)) in ours.rows().into_iter().enumerate() {
         let mut row = median_row(scenario, times)?;
         if let Some(theirs) = &theirs {
-            row.peers.push((consul::PROGRAM, rank(theirs.rows()[at].1, 50)?));
+            row.peer = Some((consul::PROGRAM, rank(theirs.rows()[at].1, 50)?));
         }
         bench.add(row);
     }
     Ok(())
 }
 
-pub(super) fn median_row(scenario: &'static str, times: &[Duration]) -> anyhow::Result<Row> {
+fn median_row(scenario: &'static str, times: &[Duration]) -> anyhow::Result<Row> {
     let also = percentiles(times)?;
     Ok(Row { scenario, n: LISTS, unit: "ms", ours: rank(times, 50)?, also, ..Row::default() })
 }

@@ -1,96 +1,58 @@
-//! `cargo xtask bench collect`: measures how soon exported files appear on other hosts. It also
-//! measures the cost of many exports and the cost of a single change. The baseline is a plain watch
-//! on the same etcd.
+//! `cargo xtask bench collect`: measures how soon exports reach other hosts, beside a plain watch
+//! on the same etcd and beside Consul.
 //!
-//! The benchmark runs three etcd members and real agents. The members and agents run either as
-//! plain processes on loopback, or in containers. The command fails if a file does not arrive, or
-//! if a host makes unnecessary reads from etcd.
+//! Three etcd members and the agents run as plain processes on loopback. The command fails if a
+//! file does not arrive.
 
 mod baseline;
 mod consul;
-mod containers;
 mod discovery;
-mod health;
-mod large_graph;
-mod many_exports;
 mod members;
-mod one_change;
-mod simulated_hosts;
 mod to_other_hosts;
 
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context;
 
 use self::members::Members;
 use super::table::{self, Row, ms, number};
+use super::{Args, ROUNDS};
 use crate::processes::agent::Agent;
-
-/// The options of `cargo xtask bench collect`.
-#[derive(Clone, Debug, clap::Args)]
-#[group(skip)]
-pub(super) struct Options {
-    /// For `bench collect`: the numbers of collecting hosts to test, such as `1,10`
-    ///
-    /// The row `export` runs once for each number in the list. It measures how fast an export
-    /// reaches that many hosts. `one-change` and `calm-probes` use only the largest number.
-    #[arg(long, value_delimiter = ',', default_values_t = [1, 3, 10, 30, 100])]
-    #[arg(value_name = "NUMBERS", value_parser = clap::value_parser!(u16).range(1..=200))]
-    collectors: Vec<u16>,
-    /// For `bench collect`: the numbers of exports per host to test, such as `10,100`
-    ///
-    /// The row `many-exports` runs once for each number in the list. Other rows ignore this option.
-    #[arg(long, value_delimiter = ',', default_values_t = [10, 100, 1_000, 10_000])]
-    #[arg(value_name = "NUMBERS")]
-    exports: Vec<usize>,
-}
 
 type Measure = fn(&mut Bench) -> anyhow::Result<()>;
 
 /// For each row of the result table: its name, whether it is measured by default, and the function
-/// that measures it. Rows that need a container engine must be selected with `--rows`.
-const ROWS: [(&str, bool, Measure); 8] = [
+/// that measures it.
+const ROWS: [(&str, bool, Measure); 2] = [
     ("export", true, to_other_hosts::to_other_hosts),
-    ("many-exports", true, many_exports::of_one_host),
-    ("one-change", true, one_change::among_many),
-    ("large-graph", true, large_graph::cost_of_a_change),
     ("discovery", true, discovery::beside_consul),
-    ("calm-probes", true, health::writes_of_calm_probes),
-    ("containers", false, containers::from_one_to_another),
-    ("service-crash", false, health::crash_of_a_service),
 ];
 
 struct Bench {
     agent: PathBuf,
     etcd: PathBuf,
     folder: PathBuf,
-    options: Options,
+    /// The numbers of collecting hosts to measure with.
+    collectors: Vec<u16>,
     rounds: u32,
     rows: Vec<Row>,
 }
 
-/// Runs the measurements named in `rows` and prints a table of results, even if a measurement
+/// Runs the measurements that `--rows` selects and prints a table of results, even if a measurement
 /// fails.
-pub(super) fn run(
-    agent: &Path,
-    rows: &[String],
-    options: &Options,
-    json: Option<&Path>,
-    rounds: u32,
-) -> anyhow::Result<ExitCode> {
-    let chosen = super::chosen(&ROWS, rows)?;
+pub(super) fn run(agent: &Path, args: &Args) -> anyhow::Result<()> {
+    let chosen = super::chosen(&ROWS, &args.rows)?;
     let folder = super::folder()?;
     let mut bench = Bench {
-        agent: std::fs::canonicalize(agent).context("cannot find the agent binary")?,
+        agent: agent.to_owned(),
         etcd: super::etcd()?,
         folder: folder.path().to_owned(),
-        options: options.clone(),
-        rounds,
+        collectors: args.collectors.clone(),
+        rounds: args.rounds.unwrap_or(ROUNDS),
         rows: Vec::new(),
     };
-    let mut outcome = Ok(ExitCode::SUCCESS);
+    let mut outcome = Ok(());
     for (name, measure) in chosen {
         if let Err(why) = measure(&mut bench) {
             let kept = folder.keep();
@@ -99,12 +61,7 @@ pub(super) fn run(
             break;
         }
     }
-    let has_peer = bench.rows.iter().any(|row| !row.peers.is_empty());
-    let tools: &[&str] = if has_peer { &[consul::PROGRAM] } else { &[] };
-    table::lines(&bench.rows, tools).iter().for_each(|line| println!("{line}"));
-    if let Some(path) = json {
-        table::append_json(&bench.rows, path)?;
-    }
+    table::report(&bench.rows, args.json.as_deref())?;
     outcome
 }
 
@@ -167,19 +124,18 @@ impl Bench {
     /// change to a file.
     fn add_times(
         &mut self,
-        names: [&'static str; 3],
         n: usize,
         (ours, limit): (&HostTimes, &HostTimes),
         also: String,
     ) -> anyhow::Result<()> {
         let each = [(50, also), (99, percentiles(&ours.each())?)];
-        for ((percent, also), scenario) in each.into_iter().zip(names) {
+        for ((percent, also), scenario) in each.into_iter().zip(["export p50", "export p99"]) {
             let limit = Some(rank(&limit.each(), percent)?);
             let ours = rank(&ours.each(), percent)?;
             self.add(Row { scenario, n, unit: "ms", ours, limit, also, ..Row::default() });
         }
         if n > 1 {
-            let (scenario, also) = (names[2], percentiles(&ours.last())?);
+            let (scenario, also) = ("export last p50", percentiles(&ours.last())?);
             let (ours, limit) = (rank(&ours.last(), 50)?, Some(rank(&limit.last(), 50)?));
             self.add(Row { scenario, n, unit: "ms", ours, limit, also, ..Row::default() });
         }

@@ -21,18 +21,18 @@ use crate::bench::table::number;
 const GAP_EACH: Duration = Duration::from_millis(11);
 
 /// A graph that exports a file.
-pub(super) fn exports(content: &str) -> String {
+fn exports(content: &str) -> String {
     format!("graph: g\nresources:\n  file:\n  - name: \"@@v\"\n    content: '{content}'\n")
 }
 
 /// Returns a graph that collects all exported files into `folder`.
-pub(super) fn collects(folder: &Path) -> String {
+fn collects(folder: &Path) -> String {
     let folder = folder.display();
     format!("graph: g\nresources: {{}}\ncollect:\n- kind: file\n  pattern: {folder}/\n")
 }
 
 pub(super) fn to_other_hosts(bench: &mut Bench) -> anyhow::Result<()> {
-    for count in bench.options.collectors.clone().into_iter().map(usize::from) {
+    for count in bench.collectors.clone().into_iter().map(usize::from) {
         let (members, folder) = bench.members()?;
         let seeds = members.urls();
         let mut exporter = bench.agent(&seeds, &folder, "exporter");
@@ -76,12 +76,7 @@ pub(super) fn to_other_hosts(bench: &mut Bench) -> anyhow::Result<()> {
             compared(plain),
             compared(like_agent),
         );
-        bench.add_times(
-            ["export p50", "export p99", "export last p50"],
-            count,
-            (&times, &limit),
-            also,
-        )?;
+        bench.add_times(count, (&times, &limit), also)?;
     }
     Ok(())
 }

@@ -9,8 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 
 use super::site::BenchSite;
-use super::workload::{self, Shape};
-use super::{Plan, machine_limit, timed};
+use super::{Plan, machine_limit, timed, workload};
 use crate::bench::table::{Row, ms};
 use crate::processes::agent::Agent;
 use crate::processes::free_port;
@@ -58,8 +57,8 @@ fn cost(plan: &Plan, n: usize) -> anyhow::Result<Duration> {
     let source = folder.join("site");
     let target = folder.join("target");
     fs::create_dir(&target)?;
-    let site = BenchSite { shape: Shape::Flat, n, target: &target };
-    let graph = site.write(&source, "")?;
+    let site = BenchSite { n, target: &target };
+    let graph = site.write(&source)?;
     fs::rename(graph, source.join("site.yaml"))?;
     deploy(program, &voter, &source)?;
     machine_limit::verify(&target, n)?;

@@ -8,8 +8,7 @@ use std::path::Path;
 use anyhow::Context;
 
 use super::tools::{Language, Tool};
-use super::workload::Shape;
-use super::{Plan, machine_limit, timed, tools};
+use super::{Plan, machine_limit, timed};
 use crate::bench::table::Row;
 
 /// The number of files. It does not follow `--sizes`, so that all counts are comparable.
@@ -17,8 +16,8 @@ const FILES: usize = 5000;
 
 /// Applies the files, and counts the instructions of a second run with valgrind.
 pub(super) fn measure(plan: &mut Plan) -> anyhow::Result<()> {
-    let Some(valgrind) = tools::on_path("valgrind") else {
-        plan.notes.push("cannot count instructions: `valgrind` is not installed".to_owned());
+    let Ok(valgrind) = which::which("valgrind") else {
+        eprintln!("cannot count instructions: `valgrind` is not installed");
         return Ok(());
     };
     let mgmt = Tool { language: Language::Mgmt, ..plan.ours.clone() };
@@ -40,7 +39,7 @@ fn count(plan: &Plan, tool: &Tool, valgrind: &Path) -> anyhow::Result<u64> {
     let folder = plan.fresh("instructions")?;
     let target = folder.join("target");
     fs::create_dir(&target)?;
-    let command = tool.prepare(Shape::Flat, FILES, &folder, &target)?;
+    let command = tool.prepare(FILES, &folder, &target)?;
     timed::timed(&command, &folder.join("log"))?;
     machine_limit::verify(&target, FILES)?;
 

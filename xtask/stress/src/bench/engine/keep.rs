@@ -1,5 +1,4 @@
-//! Benchmarks for a running agent: the time to repair a file, the reaction time while a
-//! resource is busy, and the cost when idle.
+//! Benchmarks for a running agent: the time to repair a file, and the cost when idle.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -9,7 +8,6 @@ use std::{fs, thread};
 use anyhow::{Context, bail};
 
 use super::site::BenchSite;
-use super::workload::Shape;
 use super::{machine_limit, workload};
 use crate::bench::file_events::Watcher;
 use crate::bench::table::{Row, ms, rank};
@@ -26,25 +24,21 @@ const REST: Duration = Duration::from_secs(120);
 const STILL: Duration = Duration::from_millis(500);
 /// Pause before the next file is damaged, so that the agent can finish the previous repair.
 const GAP: Duration = Duration::from_millis(3);
-/// A long-running `exec` resource. It stays busy while the benchmark changes other resources.
-pub(super) const BUSY: &str =
-    "resources:\n  exec:\n  - name: busy\n    shell: /bin/sh\n    cmd: exec sleep 600\n";
 
 /// A converged agent that manages `n` files.
 struct Kept {
     agent: Agent,
     target: PathBuf,
-    n: usize,
 }
 
 impl Kept {
-    fn start(program: &Path, folder: &Path, n: usize, more: &str) -> anyhow::Result<Kept> {
+    fn start(program: &Path, folder: &Path, n: usize) -> anyhow::Result<Kept> {
         let target = folder.join("target");
         fs::create_dir_all(&target).context("cannot make a folder")?;
         let mut agent = Agent::new(program, folder, &[]);
-        BenchSite { shape: Shape::Flat, n, target: &target }.write(folder, more)?;
+        BenchSite { n, target: &target }.write(folder)?;
         agent.start()?;
-        let kept = Kept { agent, target, n };
+        let kept = Kept { agent, target };
         let until = Instant::now() + REST;
         let (mut before, mut since) = (kept.usage()?, Instant::now());
         while machine_limit::verify(&kept.target, n).is_err() || since.elapsed() < STILL {
@@ -87,7 +81,7 @@ fn damage(target: &Path, n: usize, rounds: u32) -> anyhow::Result<Vec<Duration>>
     Ok(times)
 }
 
-pub(super) fn is_right(file: &Path, content: &str) -> bool {
+fn is_right(file: &Path, content: &str) -> bool {
     machine_limit::is_right(file, content.as_bytes())
 }
 
@@ -100,74 +94,26 @@ pub(super) fn repair(
     rounds: u32,
 ) -> anyhow::Result<Vec<Row>> {
     let floor = floor(&folder.join("floor"), n, rounds)?;
-    let mut kept = Kept::start(agent, folder, n, "")?;
+    let mut kept = Kept::start(agent, folder, n)?;
     let ours = damage(&kept.target, n, rounds)?;
     kept.agent.stop()?;
-    Ok(spread(["repair p50", "repair p99"], n, &ours, Some(&floor)))
-}
 
-pub(super) fn spread(
-    names: [&'static str; 2],
-    n: usize,
-    ours: &[Duration],
-    floor: Option<&[Duration]>,
-) -> Vec<Row> {
-    let at = |all: &[Duration], percent| rank(all, percent).map_or(0.0, ms);
-    [50, 99]
-        .into_iter()
-        .zip(names)
-        .map(|(percent, scenario)| Row {
-            scenario,
-            n,
-            unit: "ms",
-            ours: at(ours, percent),
-            limit: floor.map(|floor| at(floor, percent)),
-            also: format!("{} rounds, none lost", ours.len()),
-            ..Row::default()
-        })
-        .collect()
-}
-
-/// Measures two reaction times while one resource keeps the agent busy. One is the
-/// time to repair a damaged file. The other is the time to apply an edit of a role.
-pub(super) fn react(
-    agent: &Path,
-    folder: &Path,
-    n: usize,
-    rounds: u32,
-) -> anyhow::Result<Vec<Row>> {
-    let mut kept = Kept::start(agent, folder, n, BUSY)?;
-    let repairs = damage(&kept.target, n, rounds)?;
-    let mut edits = Vec::new();
-    let watch = Watcher::new(&kept.target)?;
-    let site = BenchSite { shape: Shape::Flat, n, target: &kept.target };
-    for round in 0..rounds.min(20) {
-        let at = (round as usize * 7919 + 1) % n;
-        let edited = workload::content(at).replace('x', "y");
-        // The edits of earlier rounds stay, so that the agent has only one file to rewrite.
-        let (role, text) = site.edited(folder, at, edited.trim_end())?;
-        let beside = kept.agent.path("graph.new");
-        fs::write(&beside, &text)?;
-        thread::sleep(STILL / 5);
-        watch.drain()?;
-        let started = Instant::now();
-        fs::rename(&beside, role)?;
-        let file = kept.target.join(workload::name(at));
-        if !watch.wait(started + LOST, || is_right(&file, &edited))? {
-            bail!("an edit of a role had no effect within {LOST:?}");
-        }
-        edits.push(started.elapsed());
-    }
-    kept.agent.stop_now()?;
-    let mut rows = spread(["busy repair p50", "busy repair p99"], kept.n, &repairs, None);
-    rows.extend(spread(["busy edit p50", "busy edit p99"], n, &edits, None));
-    Ok(rows)
+    let row = |scenario, percent| Row {
+        scenario,
+        n,
+        unit: "ms",
+        ours: rank(&ours, percent).map_or(0.0, ms),
+        limit: rank(&floor, percent).map(ms),
+        also: format!("{rounds} rounds, none lost"),
+        ..Row::default()
+    };
+    Ok(vec![row("repair p50", 50), row("repair p99", 99)])
 }
 
 /// The memory of a converged agent that manages `n` files, in KiB.
 fn resting(agent: &Path, folder: &Path, n: usize) -> anyhow::Result<f64> {
     fs::create_dir_all(folder).context("cannot make a folder")?;
-    let mut kept = Kept::start(agent, folder, n, "")?;
+    let mut kept = Kept::start(agent, folder, n)?;
     let memory = kept.usage()?.memory_kib as f64;
     kept.agent.stop()?;
     Ok(memory)
@@ -184,7 +130,7 @@ pub(super) fn idle(
     // costs such as the program's code are the same in both, and so cancel out.
     let fewer = n / 10;
     let less = resting(agent, &folder.join("fewer"), fewer)?;
-    let mut kept = Kept::start(agent, folder, n, "")?;
+    let mut kept = Kept::start(agent, folder, n)?;
     let before = kept.usage()?;
     thread::sleep(over);
     let after = kept.usage()?;
@@ -205,7 +151,6 @@ pub(super) fn idle(
         row("idle wake-ups", "count", wakes, format!("in {over:?}, CPU {used} ms")),
         row("idle memory", "MiB", mib, "the whole process".to_owned()),
         row("idle each", "KiB", each, format!("per file after the first {fewer}")),
-        row("idle instances", "count", after.inotify_instances as f64, "of inotify".to_owned()),
     ])
 }
 
@@ -228,7 +173,7 @@ fn floor(folder: &Path, n: usize, rounds: u32) -> anyhow::Result<Vec<Duration>> 
 const READY: &str = "ready";
 
 /// Runs the baseline program, which repairs files until the process is killed.
-pub(super) fn serve(folder: &Path) -> anyhow::Result<()> {
+pub(in crate::bench) fn serve(folder: &Path) -> anyhow::Result<()> {
     let watch = Watcher::new(folder)?;
     machine_limit::put(folder, READY, b"")?;
     let day = Duration::from_secs(86_400);

@@ -1,12 +1,11 @@
 //! The baseline for the engine benchmarks. The baseline does only the work that no engine could
-//! avoid, such as writing the files or starting a process. It runs on one thread. The result table
+//! avoid, such as writing the files. It runs on one thread. The result table
 //! shows the baseline in the column `limit`.
 
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{Read, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
@@ -26,14 +25,6 @@ pub(super) fn write(folder: &Path, n: usize) -> anyhow::Result<Duration> {
 /// Generates the name and content of each file, before the measurement starts.
 fn files(n: usize) -> Vec<(String, String)> {
     (0..n).map(|at| (workload::name(at), workload::content(at))).collect()
-}
-
-/// Writes `n` files, and then syncs them to disk with one call.
-pub(super) fn write_durably(folder: &Path, n: usize) -> anyhow::Result<Duration> {
-    let written = write(folder, n)?;
-    let started = Instant::now();
-    nix::unistd::syncfs(File::open(folder)?).context("cannot sync the files to disk")?;
-    Ok(written + started.elapsed())
 }
 
 /// Gives the `n` files of a folder other content.
@@ -110,15 +101,6 @@ pub(super) fn verify(folder: &Path, n: usize) -> anyhow::Result<()> {
         bail!("{} holds {found} files instead of {n}", folder.display());
     }
     check(folder, n).map(drop)
-}
-
-/// Starts a no-op process and waits for it to exit.
-pub(super) fn spawn() -> anyhow::Result<Duration> {
-    let started = Instant::now();
-    let mut command = Command::new("/bin/true");
-    command.env_clear().stdin(Stdio::null()).stdout(Stdio::null());
-    ensure!(command.status().context("cannot start /bin/true")?.success(), "/bin/true failed");
-    Ok(started.elapsed())
 }
 
 /// The ways to damage a file.

@@ -1,4 +1,4 @@
-//! `cargo xtask bench engine`: runs the same workload with the agent, with other tools and with a
+//! `cargo xtask bench engine`: runs the same workload with the agent, with CFEngine and with a
 //! minimal baseline program. It compares the results with the goals.
 //!
 //! Each round works in a new folder, and nothing is deleted before the end. Deleting files would
@@ -10,21 +10,19 @@ mod deploy;
 mod instructions;
 mod keep;
 mod machine_limit;
-mod receive;
 mod site;
 mod tools;
 mod workload;
 
-use std::fs::{self};
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
 
+pub(super) use self::keep::serve;
 use self::tools::Tool;
 use super::table::{self, Row};
-use super::timed;
+use super::{Args, ROUNDS, timed};
 
 /// The options of `cargo xtask bench engine`.
 #[derive(Clone, Debug, clap::Args)]
@@ -40,12 +38,7 @@ pub(super) struct Options {
     ///   no-op         a run that has nothing to change
     ///   instructions  the instructions of such a run on 5,000 files (needs valgrind)
     ///   deploy        the processor time of a deploy that changes one of 5,000 files
-    ///   chain         chain of dependencies
-    ///   fan           fan-out and fan-in
-    ///   random        random dependencies
-    ///   start         start-up
     ///   repair        file repair
-    ///   busy          reaction time while a resource is busy
     ///   idle          idle agent
     #[arg(verbatim_doc_comment, long, value_delimiter = ',', value_name = "NAMES")]
     only: Vec<String>,
@@ -53,40 +46,16 @@ pub(super) struct Options {
     /// 100,1000,10000]
     #[arg(long, value_delimiter = ',', value_name = "NUMBERS")]
     sizes: Vec<usize>,
-    /// For `bench engine`: measure CFEngine, Puppet and Salt on the large graphs too. This takes
-    /// minutes
+    /// For `bench engine`: skip the comparison with CFEngine
     #[arg(long)]
-    all_peers: bool,
-    /// In `bench engine`, skip the comparison with CFEngine, Puppet and Salt
-    #[arg(long, conflicts_with = "all_peers")]
     no_peers: bool,
-    /// With `engine`, `collect`, `server`, `site`, `archive` or `code`: append each result to this
-    /// file as JSON
-    #[arg(long, value_name = "FILE")]
-    pub(super) json: Option<PathBuf>,
     /// Run as a minimal program that repairs files in this directory
     #[arg(long, hide = true, value_name = "FOLDER")]
     pub(super) serve: Option<PathBuf>,
 }
 
 /// The names that `--only` accepts.
-const ROWS: [&str; 12] = [
-    "apply",
-    "replace",
-    "no-op",
-    "instructions",
-    "deploy",
-    "chain",
-    "fan",
-    "random",
-    "start",
-    "repair",
-    "busy",
-    "idle",
-];
-/// The maximum number of rounds for the benchmarks in the module [`receive`]. Each round sends one
-/// new value to the agent.
-const ARRIVALS: u32 = 40;
+const ROWS: [&str; 7] = ["apply", "replace", "no-op", "instructions", "deploy", "repair", "idle"];
 /// How long a converged agent is observed.
 const IDLE: Duration = Duration::from_secs(60);
 /// How long a converged agent is observed if `--quick` is set.
@@ -95,7 +64,7 @@ const IDLE_QUICK: Duration = Duration::from_secs(5);
 /// The settings of one run of the `engine` benchmark, and the results so far.
 struct Plan {
     ours: Tool,
-    peers: Vec<Tool>,
+    peer: Option<Tool>,
     options: Options,
     sizes: Vec<usize>,
     /// The number of samples for each latency, such as the time to repair a damaged file.
@@ -103,12 +72,11 @@ struct Plan {
     /// The folder for all files of this run.
     folder: PathBuf,
     rows: Vec<Row>,
-    notes: Vec<String>,
 }
 
 impl Plan {
     fn wants(&self, row: &str) -> bool {
-        self.options.only.is_empty() || super::is_named(row, &self.options.only)
+        self.options.only.is_empty() || self.options.only.iter().any(|name| name == row)
     }
 
     /// Creates a folder whose unique name starts with `name`.
@@ -127,13 +95,6 @@ impl Plan {
         }
     }
 
-    /// Returns the other tools to measure for a workload of `n` files. Omits tools that are too
-    /// slow for that many files, unless `--all-peers` is set.
-    fn peers(&self, n: usize) -> Vec<Tool> {
-        let all = self.options.all_peers;
-        self.peers.iter().filter(|tool| all || n <= tool.most).cloned().collect()
-    }
-
     fn add(&mut self, rows: Vec<Row>) {
         for row in rows {
             eprintln!("measured {} {}", row.scenario, row.n);
@@ -143,15 +104,15 @@ impl Plan {
 }
 
 /// Measures the chosen scenarios and prints the table.
-pub(super) fn run(agent: &Path, options: &Options, rounds: u32) -> anyhow::Result<ExitCode> {
+pub(super) fn run(agent: &Path, args: &Args) -> anyhow::Result<()> {
+    let options = &args.engine;
     super::check_names(&ROWS, &options.only)?;
     ensure!(!options.sizes.contains(&0), "nothing can be measured with 0 resources");
-    let (peers, missing) = if options.no_peers { Default::default() } else { tools::peers() };
-    missing.iter().for_each(|line| eprintln!("{line}"));
+    let rounds = args.rounds.unwrap_or(ROUNDS);
     let folder = super::folder()?;
     let mut plan = Plan {
-        ours: Tool::quorate(&fs::canonicalize(agent).context("cannot find the agent binary")?),
-        peers,
+        ours: Tool::quorate(agent),
+        peer: if options.no_peers { None } else { Tool::cfengine() },
         sizes: match (options.sizes.is_empty(), options.quick) {
             (false, _) => options.sizes.clone(),
             (true, true) => vec![100, 1000],
@@ -161,8 +122,8 @@ pub(super) fn run(agent: &Path, options: &Options, rounds: u32) -> anyhow::Resul
         options: options.clone(),
         folder: folder.path().to_owned(),
         rows: Vec::new(),
-        notes: Vec::new(),
     };
+
     apply::measure(&mut plan)?;
     if plan.wants("instructions") {
         instructions::measure(&mut plan)?;
@@ -170,44 +131,16 @@ pub(super) fn run(agent: &Path, options: &Options, rounds: u32) -> anyhow::Resul
     if plan.wants("deploy") {
         deploy::measure(&mut plan)?;
     }
-    measure_live(&mut plan)?;
-    let tools: Vec<&str> = plan.peers.iter().map(|tool| tool.name).collect();
-    table::lines(&plan.rows, &tools).iter().for_each(|line| println!("{line}"));
-    plan.notes.iter().for_each(|line| println!("{line}"));
-    if let Some(file) = &options.json {
-        table::append_json(&plan.rows, file)?;
-    }
-    Ok(ExitCode::SUCCESS)
-}
-
-fn measure_live(plan: &mut Plan) -> anyhow::Result<()> {
-    let agent = plan.ours.program.clone();
     for n in plan.sizes.clone() {
         if plan.wants("repair") {
-            let rows = keep::repair(&agent, &plan.fresh("repair-")?, n, plan.rounds)?;
-            plan.add(rows);
-        }
-        if plan.wants("busy") {
-            let rows = keep::react(&agent, &plan.fresh("busy-")?, n, plan.rounds)?;
-            plan.add(rows);
-            let rounds = plan.rounds.min(ARRIVALS);
-            let rows = receive::sent(&agent, &plan.fresh("busy-recv-")?, n, rounds)?;
-            plan.add(rows);
-            let etcd = super::etcd()?;
-            let rows = receive::exported(&agent, &etcd, &plan.fresh("busy-export-")?, n, rounds)?;
+            let rows = keep::repair(agent, &plan.fresh("repair-")?, n, plan.rounds)?;
             plan.add(rows);
         }
         if plan.wants("idle") {
-            let over = if plan.options.quick { IDLE_QUICK } else { IDLE };
-            let rows = keep::idle(&agent, &plan.fresh("idle-")?, n, over)?;
+            let over = if options.quick { IDLE_QUICK } else { IDLE };
+            let rows = keep::idle(agent, &plan.fresh("idle-")?, n, over)?;
             plan.add(rows);
         }
     }
-    Ok(())
-}
-
-/// Runs the baseline program, which repairs files until the process is killed.
-pub(super) fn serve(folder: &Path) -> anyhow::Result<ExitCode> {
-    keep::serve(folder)?;
-    Ok(ExitCode::SUCCESS)
+    table::report(&plan.rows, args.json.as_deref())
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 
-use super::workload::{self, Shape};
+use super::workload;
 
 const ROLES: [&str; 5] = ["base", "users", "database", "web", "monitoring"];
 /// How many files follow each comment.
@@ -15,24 +15,18 @@ const PARAGRAPH: usize = 10;
 /// A site with `n` files in the directory `target`.
 #[derive(Clone, Copy)]
 pub(super) struct BenchSite<'a> {
-    pub(super) shape: Shape,
     pub(super) n: usize,
     pub(super) target: &'a Path,
 }
 
 impl BenchSite<'_> {
-    /// Writes the site into `folder`, and returns its graph file. That file ends with `more`.
-    pub(super) fn write(&self, folder: &Path, more: &str) -> anyhow::Result<PathBuf> {
-        let mut predecessors = vec![Vec::new(); self.n];
-        for (from, to) in self.shape.edges(self.n) {
-            predecessors[to].push(from);
-        }
-
+    /// Writes the site into `folder`, and returns its graph file.
+    pub(super) fn write(&self, folder: &Path) -> anyhow::Result<PathBuf> {
         for role in ROLES {
             let mut text = format!("# The role {role}.\nresources:\n  file:\n");
             let own: Vec<usize> = (0..self.n).filter(|at| self.role_of(*at) == role).collect();
             for at in &own {
-                text.push_str(&self.declaration(*at, &predecessors[*at]));
+                text.push_str(&self.declaration(*at));
             }
             if own.is_empty() {
                 text = "resources: {}\n".to_owned();
@@ -43,7 +37,7 @@ impl BenchSite<'_> {
         }
 
         let file = folder.join("graph.yaml");
-        fs::write(&file, self.graph_file() + more).context("cannot write the workload")?;
+        fs::write(&file, self.graph_file()).context("cannot write the workload")?;
         Ok(file)
     }
 
@@ -82,21 +76,17 @@ roles:
         )
     }
 
-    fn declaration(&self, at: usize, predecessors: &[usize]) -> String {
-        let path = |at| self.target.join(workload::name(at)).display().to_string();
+    fn declaration(&self, at: usize) -> String {
+        let path = self.target.join(workload::name(at));
         let mut text = String::new();
         if at.is_multiple_of(PARAGRAPH) {
             text.push_str(&format!("\n  # The files from number {at} on.\n"));
         }
         text.push_str(&format!(
             "  - name: {}\n    mode: '0644'\n    content: |\n      {}\n",
-            path(at),
+            path.display(),
             written_line(at)
         ));
-        if !predecessors.is_empty() {
-            let names = predecessors.iter().map(|from| format!("\"file[{}]\"", path(*from)));
-            text.push_str(&format!("    after: [{}]\n", Vec::from_iter(names).join(", ")));
-        }
         text
     }
 }
@@ -118,15 +108,19 @@ mod tests {
     #[test]
     fn edit_changes_only_its_own_file() {
         let folder = tempfile::tempdir().unwrap();
-        let site = BenchSite { shape: Shape::Chain, n: 20, target: Path::new("/t") };
-        site.write(folder.path(), "").unwrap();
+        let site = BenchSite { n: 20, target: Path::new("/t") };
+        site.write(folder.path()).unwrap();
 
         for at in [9, 10] {
             let (file, text) = site.edited(folder.path(), at, "new").unwrap();
             let old = fs::read_to_string(file).unwrap();
             let changed = old.lines().zip(text.lines()).filter(|(old, new)| old != new);
             assert_eq!(changed.count(), 1);
-            assert!(text.contains(&format!("new\n    after: [\"file[/t/f{:06}]\"]", at - 1)));
+            assert!(
+                text.contains(&format!(
+                    "/t/f{at:06}\n    mode: '0644'\n    content: |\n      new\n"
+                ))
+            );
         }
     }
 }

@@ -16,9 +16,7 @@ pub(super) struct Shortfall {
 pub(super) fn shortfalls(layout: &Layout, past: &[Moment], goal: &Goal) -> Vec<Shortfall> {
     let check = |file: CollectedFile| {
         let (breach, detail) = match goal {
-            // Older agents have to end right too.
             Goal::Settled => (Breach::EndedWrong, not_settled(past, file)?),
-            _ if !layout.is_tested(file.host) => return None,
             Goal::Departed(dead) => (Breach::KeptDeadHost, not_departed(past, file, dead)?),
             Goal::Repaired(deleted) if *deleted == file && content(past, file).is_none() => {
                 (Breach::NotRepaired, "the file is missing".to_owned())

@@ -149,7 +149,7 @@ impl Plan {
                 break;
             }
         }
-        let edits = edits::episodes(seed, frame, &layout.older);
+        let edits = edits::episodes(seed, frame);
         Some(Plan { seed, variant, layout, episodes, edits })
     }
 }

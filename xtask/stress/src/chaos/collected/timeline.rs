@@ -49,14 +49,9 @@ impl Layout {
         self.all().into_iter().flat_map(of_host).collect()
     }
 
-    /// Whether the host runs the agent under test, and so has to keep the promise.
-    pub(super) fn is_tested(&self, host: u8) -> bool {
-        !self.older.contains(&host)
-    }
-
     pub(super) fn agent_of<'a>(&self, host: u8, programs: &'a Programs) -> &'a Path {
         match &programs.older_agent {
-            Some(older) if !self.is_tested(host) => older,
+            Some(older) if self.older.contains(&host) => older,
             _ => &programs.agent,
         }
     }

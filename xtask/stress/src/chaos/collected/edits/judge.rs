@@ -99,12 +99,11 @@ impl Judge {
         Some(())
     }
 
-    /// The first deploy does not count, because an older agent needs no lock for a sick service.
     fn check_lock(&mut self, line: &str) -> Option<()> {
         let (word, entry) = line.split_once(' ')?;
         let (host, _) = parse_entry(entry)?;
         self.down.remove(&host);
-        if word == "down" && self.action.is_some() {
+        if word == "down" {
             if let Some(other) = self.down.first() {
                 let detail = format!("h{host} restarts while h{other} is down");
                 self.report(Breach::RestartedTogether, &detail);
@@ -119,9 +118,8 @@ impl Judge {
     }
 
     fn breach_of_reload(&self, host: u8, service: Service, entries: &Entries) -> Option<Breach> {
-        if self.action.is_none() || !self.layout.is_tested(host) {
-            return None;
-        }
+        // During the first deploy, the lists fill up.
+        self.action.as_ref()?;
         let is_guarded = Service::GUARDED.contains(&service);
         let is_accepted =
             self.before.accepted.contains(&host) || self.intent.accepted.contains(&host);
@@ -146,18 +144,11 @@ impl Judge {
 
     fn check_restart(&mut self, host: u8) {
         let broken = match self.action {
-            Some(Action::Deploy(_, Pace::InSteps)) => None,
-            // An older agent cannot wait for its step of a rollback.
-            _ if !self.layout.is_tested(host) => return,
-            Some(Action::RollBack(Pace::InSteps)) => None,
+            Some(Action::Deploy(_, Pace::InSteps) | Action::RollBack(Pace::InSteps)) => None,
             Some(Action::FailRollout(broken)) if broken != host => Some(broken),
             _ => return,
         };
-        // On the way back, an older agent takes up a step although its restart is not counted.
-        let is_forward = matches!(self.action, Some(Action::Deploy(..)));
-        let is_counted = |host: &u8| is_forward || self.layout.is_tested(*host);
-        let single_steps = (1..).take(SINGLE_STEPS).filter(is_counted).count();
-        let earlier: Vec<u8> = self.restarting.iter().copied().take(single_steps).collect();
+        let earlier: Vec<u8> = self.restarting.iter().copied().take(SINGLE_STEPS).collect();
         self.restarting.push(host);
 
         if let Some(other) = broken.iter().chain(&earlier).find(|it| !self.restarted.contains(it)) {
@@ -165,10 +156,10 @@ impl Judge {
                 .report(Breach::SkippedStep, &format!("h{host} restarts before h{other} is back"));
         }
         for other in earlier {
-            let lagging = self.loaded.iter().find(|((collector, _), entries)| {
-                self.layout.is_tested(*collector)
-                    && entries.get(&other) != Some(&self.intent.site.release)
-            });
+            let lagging = self
+                .loaded
+                .iter()
+                .find(|(_, entries)| entries.get(&other) != Some(&self.intent.site.release));
             if let Some(((collector, service), _)) = lagging {
                 let name = service.name();
                 let detail =
@@ -183,8 +174,7 @@ impl Judge {
         let wanted = self.intent.selected(self.layout.hosts);
         let mut all = Vec::new();
         for (&(host, service), written) in files {
-            let is_tested = self.layout.is_tested(host);
-            if self.intent.dead.contains(&host) || (!is_tested && !self.intent.selects_all()) {
+            if self.intent.dead.contains(&host) {
                 continue;
             }
             let is_held = Service::GUARDED.contains(&service)
@@ -196,7 +186,7 @@ impl Judge {
             // What a guard holds was judged when the service loaded it.
             if !is_held && *written != wanted {
                 all.push((Breach::EndedWrong, format!("{place} instead of {}", listed(&wanted))));
-            } else if is_tested && loaded != Some(written) {
+            } else if loaded != Some(written) {
                 let loaded = loaded.map_or("nothing".to_owned(), listed);
                 all.push((Breach::NotReloaded, format!("{place}, but has loaded {loaded}")));
             }
@@ -218,7 +208,7 @@ mod tests {
 
     /// Judges a journal of three hosts. Before the actions, two services on h1 have loaded all.
     fn judged(actions: &[Action], journal: &[&str]) -> Judge {
-        let mut judge = Judge::new(&Layout { hosts: 3, voters: 1, older: vec![3] });
+        let mut judge = Judge::new(&Layout { hosts: 3, voters: 1, older: Vec::new() });
         judge.read_line("balancer h1 h1:0 h2:0 h3:0");
         judge.read_line("firewall h1 h1:0 h2:0 h3:0");
         actions.iter().for_each(|action| judge.begin(action));

@@ -22,6 +22,8 @@ use crate::processes::free_port;
 
 /// The flag for [`Pace::InSteps`].
 const STEPS: &str = "--steps=1,2,all";
+/// The exit code of a deploy that selects hosts with an older agent.
+const EXIT_REFUSED: i32 = 1;
 /// The exit code of a deploy that has not reached every host.
 const EXIT_NOT_DEPLOYED: i32 = 6;
 /// The pause before a command is repeated that an agent was not ready for.
@@ -85,6 +87,10 @@ impl<'a> Operator<'a> {
     pub(super) fn play(&mut self, episodes: &[EditEpisode]) -> anyhow::Result<()> {
         self.layout.all().into_iter().try_for_each(|host| self.start(host))?;
         self.label(&self.layout.all(), "pool=blue")?;
+        if !self.layout.older.is_empty() {
+            self.deploy(&Site::default(), Pace::AtOnce, EXIT_REFUSED)?;
+            self.layout.older.iter().try_for_each(|host| self.upgrade(*host))?;
+        }
         self.deploy(&Site::default(), Pace::AtOnce, 0)?;
 
         for action in episodes.iter().flat_map(|episode| &episode.actions) {
@@ -107,12 +113,7 @@ impl<'a> Operator<'a> {
                 fs::write(self.agent(*host).path(&format!("broken-{release}")), "")?;
                 self.deploy(&Site { release, ..site }, Pace::InSteps, EXIT_NOT_DEPLOYED)?;
             }
-            Action::RollBack(pace) => {
-                // An agent without the flag is judged by what its rollback does to the services.
-                let help = self.run(&["deploy", "rollback", "--help"])?.stdout;
-                let has_steps = String::from_utf8_lossy(&help).contains("--steps <");
-                self.roll_out("rollback", if has_steps { *pace } else { Pace::AtOnce }, 0)?;
-            }
+            Action::RollBack(pace) => self.roll_out("rollback", *pace, 0)?,
             Action::Mislabel(hosts) => self.label(hosts, "pool=bleu")?,
             Action::CorrectLabels => self.label(&self.layout.all(), "pool=blue")?,
             Action::Accept(host) => {
@@ -135,6 +136,14 @@ impl<'a> Operator<'a> {
     fn start(&mut self, host: u8) -> anyhow::Result<()> {
         self.agent(host).start()?;
         self.insist(&["events", "--on", &format!("h{host}"), &self.seeds])
+    }
+
+    /// Replaces an older agent with the agent under test, on the same state directory.
+    fn upgrade(&mut self, host: u8) -> anyhow::Result<()> {
+        let program = &self.programs.agent;
+        self.agent(host).stop()?;
+        self.agent(host).replace_program(program);
+        self.start(host)
     }
 
     fn label(&self, hosts: &[u8], label: &str) -> anyhow::Result<()> {

@@ -88,15 +88,10 @@ impl fmt::Display for EditEpisode {
     }
 }
 
-/// The episodes of a seed. The hosts in `older` run an older agent.
-pub(in crate::chaos::collected) fn episodes(
-    seed: u64,
-    frame: &Frame,
-    older: &[u8],
-) -> Vec<EditEpisode> {
+/// The episodes of a seed.
+pub(in crate::chaos::collected) fn episodes(seed: u64, frame: &Frame) -> Vec<EditEpisode> {
     let kinds: Vec<Kind> = frame.kinds.iter().copied().filter(|kind| kind.is_edit()).collect();
-    let clients = (2..=frame.nodes).filter(|host| !older.contains(host)).collect();
-    let mut planner = Planner { dice: Dice::new(seed), hosts: frame.nodes, clients };
+    let mut planner = Planner { dice: Dice::new(seed), hosts: frame.nodes };
 
     let mut episodes = Vec::new();
     let mut planned = Duration::ZERO;
@@ -114,8 +109,6 @@ pub(in crate::chaos::collected) fn episodes(
 struct Planner {
     dice: Dice,
     hosts: u8,
-    /// The hosts that run the agent under test, but not the store.
-    clients: Vec<u8>,
 }
 
 impl Planner {
@@ -142,8 +135,10 @@ impl Planner {
         if self.dice.one_in(2) { Pace::AtOnce } else { Pace::InSteps }
     }
 
+    /// Any host but h1, which runs the store.
     fn client(&mut self) -> u8 {
-        self.clients[self.dice.index(self.clients.len())]
+        let clients: Vec<u8> = (2..=self.hosts).collect();
+        clients[self.dice.index(clients.len())]
     }
 
     /// More hosts than a guard lets leave, and perhaps all.

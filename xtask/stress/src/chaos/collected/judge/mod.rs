@@ -18,7 +18,7 @@ use crate::chaos::recipes::{Entries, Recipe};
 /// Returns all findings of a run, ordered by time.
 pub(super) fn judge(layout: &Layout, moments: &[Moment]) -> Vec<Finding> {
     let mut findings = Vec::new();
-    for file in layout.files().into_iter().filter(|file| layout.is_tested(file.host)) {
+    for file in layout.files() {
         findings.extend(judge_file(layout, moments, file));
     }
     for (index, moment) in moments.iter().enumerate() {

@@ -207,14 +207,6 @@ fn kill_excuses_only_the_reload_of_an_earlier_change() {
 }
 
 #[test]
-fn older_agent_only_has_to_end_right() {
-    let mut run = Run::of(Recipe::Backends).writes(&[]);
-    run.layout.older = vec![3];
-    assert_eq!(run.breaches(), []);
-    assert_eq!(run.then(Event::Awaited(Goal::Settled)).breaches(), [Breach::EndedWrong]);
-}
-
-#[test]
 fn reload_reveals_a_version_that_was_not_recorded() {
     let run = Run::of(Recipe::Backends).reloads(&WITHOUT_H2);
     assert_eq!(run.breaches(), [Breach::LostRunningHost]);
