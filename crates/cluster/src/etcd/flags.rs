@@ -256,8 +256,21 @@ pub fn arguments(child: &Child<'_>) -> Vec<String> {
     }
     if child.members_only {
         arguments.push(format!("--peer-cert-allowed-hostname={}", names::MEMBER));
+        // That name proves that a peer is a member, so the source address of its connection adds
+        // nothing. It need not be the advertised one, for example on a server with two addresses.
+        // Without the name, only the address keeps the certificates of deployers out.
+        arguments.push(any_source_address(child.version).to_owned());
     }
     arguments
+}
+
+/// The flag with which etcd does not look for a peer's source address in its certificate.
+fn any_source_address(version: Option<Version>) -> &'static str {
+    if version < Some(Version { major: 3, minor: 6, patch: 0 }) {
+        "--experimental-peer-skip-client-san-verification=true"
+    } else {
+        "--peer-skip-client-san-verification=true"
+    }
 }
 
 /// Returns the TLS flags for etcd's client port or peer port. With these flags, both ends of a
@@ -384,6 +397,36 @@ mod tests {
             "--peer-client-cert-auth=true",
         ] {
             assert!(said.contains(&want.to_owned()), "{want}: {said:?}");
+        }
+    }
+
+    #[test]
+    fn only_proven_members_may_come_from_any_address() {
+        let identity = StateIdentity::new("9f3c1234-77".into(), "h1".into(), String::new());
+        for (members_only, version, wanted) in [
+            (false, "3.5.16", None),
+            (true, "3.4.23", Some("--experimental-peer-skip-client-san-verification=true")),
+            (true, "3.5.30", Some("--experimental-peer-skip-client-san-verification=true")),
+            (true, "3.6.0", Some("--peer-skip-client-san-verification=true")),
+        ] {
+            let said = arguments(&Child {
+                identity: &identity,
+                version: Version::parse(version),
+                mode: Mode::New,
+                strict: false,
+                data_dir: "/s/etcd",
+                listen_client: &[],
+                listen_peer: &[],
+                client: &[],
+                peer: &[],
+                tls: None,
+                revoked: None,
+                members_only,
+                quota: 2_147_483_648,
+                timers: Timers::default(),
+            });
+            let flag = said.iter().find(|flag| flag.contains("-san-"));
+            assert_eq!(flag.map(String::as_str), wanted, "{version}");
         }
     }
 

@@ -80,7 +80,7 @@ pub fn advertised(addresses: &Addresses) -> Vec<String> {
 
 /// Returns all names and addresses for this host's certificate. The parameter `listen` holds the IP
 /// addresses that the host's names resolve to. The certificate includes these addresses, because
-/// etcd checks a peer's source address against the peer's certificate.
+/// etcd checks a peer's source address against the peer's certificate until it demands [`MEMBER`].
 pub fn wanted(host: &str, addresses: &Addresses, listen: &[SocketAddr]) -> Vec<String> {
     let mut names = vec![host.to_owned()];
     let behind = listen.iter().filter(|at| !at.ip().is_unspecified()).map(|at| at.ip().to_string());
