@@ -65,8 +65,13 @@ fn image() -> String {
     named.unwrap_or_else(|| OFFICIAL_IMAGE.to_owned())
 }
 
+/// The mirror that the user has named.
+fn own_mirror() -> Option<String> {
+    variable("DEBIAN_MIRROR")
+}
+
 fn mirror() -> String {
-    variable("DEBIAN_MIRROR").unwrap_or_else(|| "http://deb.debian.org/debian".to_owned())
+    own_mirror().unwrap_or_else(|| "http://deb.debian.org/debian".to_owned())
 }
 
 /// A release on Debian's mirror, as a line of apt's `sources.list`.
@@ -86,6 +91,12 @@ pub(crate) enum Purpose {
 }
 
 impl Purpose {
+    /// The purpose for the download of etcd and busybox. A mirror that the user names replaces
+    /// this machine's own sources.
+    pub(crate) fn of_programs() -> Purpose {
+        if own_mirror().is_some() { Purpose::Packages } else { Purpose::Programs }
+    }
+
     /// Names something that this machine lacks for the purpose.
     fn lacking(self) -> Option<&'static str> {
         let maps_users = self == Purpose::System && !nix::unistd::geteuid().is_root();
@@ -253,11 +264,9 @@ impl Apt {
             ("Cache", "cache"),
             ("Cache::archives", "debs"),
         ];
-        let mut words = vec!["update"];
         if let Some(suite) = suite {
             self.write("sources.list", source(suite).into()).await?;
             places.extend([("Etc::sourcelist", "sources.list"), ("Etc::sourceparts", "empty")]);
-            words.push("--error-on=any");
         }
         let line = |(key, name)| format!("Dir::{key} \"{}\";\n", here.join(name).display());
         // apt's own user cannot write to the temporary folder.
@@ -271,7 +280,8 @@ impl Apt {
             drop(fs::rename(&kept, here.join("lists")));
         }
         self.script("mkdir -p lists/partial debs/partial cache empty").await?;
-        self.get(&words).await?;
+        // Without this option, a source that cannot be reached is only a warning.
+        self.get(&["update", "-o", "APT::Update::Error-Mode=any"]).await?;
         if !self.is_in_container() {
             self.kept_lists.get_or_init(|| kept);
         }

@@ -30,11 +30,13 @@ pub(crate) async fn programs(ui: &Ui) -> anyhow::Result<()> {
         return etcd_of_release(release).await.map(drop);
     }
 
-    let way = Purpose::Programs.way();
+    let purpose = Purpose::of_programs();
+    let way = purpose.way();
     ui.line("programs", &format!("fetching etcd and busybox {way} into the target folder"));
     let home = fetched(None);
-    apt::with(Purpose::Programs, &home.with_file_name(""), ui, async |apt| {
-        unpack(apt, apt.is_in_container().then_some(apt::SUITE), &home).await
+    apt::with(purpose, &home.with_file_name(""), ui, async |apt| {
+        let is_from_debian = purpose == Purpose::Packages || apt.is_in_container();
+        unpack(apt, is_from_debian.then_some(apt::SUITE), &home).await
     })
     .await
 }
@@ -74,8 +76,12 @@ pub async fn etcd_archive() -> anyhow::Result<PathBuf> {
 }
 
 async fn unpack(apt: &Apt, suite: Option<&str>, home: &Path) -> anyhow::Result<()> {
-    apt.update(suite, b"").await?;
-    apt.get(&[&["download"], &PACKAGES[..]].concat()).await?;
+    // One stale source of this machine fails the update, but the others may have the packages. If
+    // they do not, the failed update is the cause.
+    let updated = apt.update(suite, b"").await;
+    if let Err(failure) = apt.get(&[&["download"], &PACKAGES[..]].concat()).await {
+        return updated.and(Err(failure));
+    }
     apt.script(UNPACK).await?;
     if apt.is_in_container() {
         // This machine's C library may be older, or not glibc at all.

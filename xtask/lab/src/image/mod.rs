@@ -146,7 +146,7 @@ fn plan(engine: &Engine, given: &Given, ui: &Ui) -> anyhow::Result<ExitCode> {
         ("busybox", found.busybox.as_ref()),
     ] {
         let place = place.map_or(
-            format!("to be fetched {} into the target folder", Purpose::Programs.way()),
+            format!("to be fetched {} into the target folder", Purpose::of_programs().way()),
             |p| p.display().to_string(),
         );
         ui.line(what, &place);
@@ -180,7 +180,7 @@ pub async fn planned(
     let found = sources::find(given, arch)?;
     let complete = if engine.is_local() { found.etcd.is_some() } else { found.complete() };
     let fetch =
-        format!("fetch etcd and busybox {} into the target folder", Purpose::Programs.way());
+        format!("fetch etcd and busybox {} into the target folder", Purpose::of_programs().way());
     let mut steps = Vec::new();
     steps.extend((!complete).then_some(fetch));
     let fresh = agent::fresh(given).is_some();
@@ -367,13 +367,13 @@ pub fn engine_listens() -> bool {
 pub(crate) fn inventory(arch: &str, has_engine: bool) -> Vec<(&'static str, bool, String)> {
     let given = Given::from_environment();
     let found = sources::find(&given, arch).ok();
-    let fetchable = has_engine || Purpose::Programs.is_local();
+    let fetchable = has_engine || Purpose::of_programs().is_local();
     let program = |what, place: Option<PathBuf>| match (place, fetchable) {
         (Some(path), _) => (what, true, path.display().to_string()),
         (None, true) => (
             what,
             true,
-            format!("will be fetched {} into the target folder", Purpose::Programs.way()),
+            format!("will be fetched {} into the target folder", Purpose::of_programs().way()),
         ),
         (None, false) => {
             let text =

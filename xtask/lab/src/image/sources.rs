@@ -2,6 +2,7 @@
 //! `PATH`, or an earlier download.
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use super::{DebianImage, SUITES, busybox, elf, stamp};
 use crate::paths::Exit;
@@ -9,6 +10,9 @@ use crate::paths::Exit;
 /// This variable names the Debian release that provides etcd and busybox. The programs and package
 /// sources of this machine then play no part.
 pub const RELEASE_VARIABLE: &str = "XTASK_PROGRAMS_FROM";
+
+/// The major and minor version of the oldest etcd that the agent accepts.
+const OLDEST_ETCD: [u32; 2] = [3, 4];
 
 /// Paths of programs that the user specified. The other programs are found automatically.
 #[derive(clap::Args, Debug, Clone, Default, PartialEq, Eq)]
@@ -112,25 +116,40 @@ pub(crate) fn fetched(release: Option<&str>) -> PathBuf {
 /// Fails if `given` names a program that nodes cannot run.
 pub(crate) fn find(given: &Given, arch: &str) -> anyhow::Result<Found> {
     let release = chosen_release()?;
-    let mut folders = Vec::new();
-    if release.is_none() {
-        folders.extend(std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()));
-    }
-    folders.extend(["usr/bin", "bin"].map(|folder| fetched(release).join(folder)));
+    let downloads = ["usr/bin", "bin"].map(|folder| fetched(release).join(folder));
 
     let look = |named: &Option<PathBuf>, program: &str| -> anyhow::Result<Option<PathBuf>> {
         if let Some(path) = named {
             let usable = usable(path, program, arch);
             return usable.map(|()| Some(path.clone())).map_err(|e| Exit::error(Exit::MISSING, e));
         }
-        let mut candidates = folders.iter().map(|folder| folder.join(program));
-        Ok(candidates.find(|p| p.is_file() && usable(p, program, arch).is_ok()))
+        let mut candidates = Vec::new();
+        if release.is_none() {
+            candidates.extend(which::which_all(program).into_iter().flatten());
+        }
+        if program != "busybox" {
+            // An etcdctl is as old as the etcd beside it.
+            candidates.retain(|path| !is_too_old(&path.with_file_name("etcd")));
+        }
+        candidates.extend(downloads.iter().map(|folder| folder.join(program)));
+        Ok(candidates.into_iter().find(|path| usable(path, program, arch).is_ok()))
     };
     Ok(Found {
         etcd: look(&given.etcd, "etcd")?,
         etcdctl: look(&given.etcdctl, "etcdctl")?,
         busybox: look(&given.busybox, "busybox")?,
     })
+}
+
+/// Whether this etcd reports a version that the agent rejects, as that of Ubuntu 22.04 does.
+fn is_too_old(etcd: &Path) -> bool {
+    let Ok(output) = Command::new(etcd).arg("--version").output() else { return false };
+    let text = String::from_utf8_lossy(&output.stdout);
+    let Some(version) = text.lines().find_map(|line| line.strip_prefix("etcd Version: ")) else {
+        return false;
+    };
+    let numbers: Vec<u32> = version.split('.').map_while(|part| part.parse().ok()).collect();
+    numbers.as_slice() < OLDEST_ETCD.as_slice()
 }
 
 /// Checks whether nodes can run this file as `program`. For etcd and etcdctl, reads only the first
@@ -166,4 +185,22 @@ fn usable(path: &Path, program: &str, arch: &str) -> Result<(), String> {
         stamp::write(BUSYBOX, &seen);
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn etcd_before_3_4_is_too_old() {
+        let folder = tempfile::tempdir().unwrap();
+        let etcd = folder.path().join("etcd");
+        assert!(!is_too_old(&etcd), "a missing etcd says nothing about an etcdctl beside it");
+        for (version, wanted) in [("3.3.25", true), ("3.4.0", false), ("3.10.0-rc.1", false)] {
+            // A file that this process had open for writing could be busy in another test's child.
+            let write = r#"printf '#!/bin/sh\necho etcd Version: %s\n' $1 >"$0"; chmod +x "$0""#;
+            Command::new("sh").args(["-c", write]).arg(&etcd).arg(version).status().unwrap();
+            assert_eq!(is_too_old(&etcd), wanted, "{version}");
+        }
+    }
 }

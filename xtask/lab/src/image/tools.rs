@@ -13,7 +13,7 @@ use crate::paths::Exit;
 use crate::project::TOOLS_IMAGE;
 
 /// Folders with system programs. A user's `PATH` may not include these folders.
-const FOLDERS: [&str; 4] = ["/usr/sbin", "/sbin", "/usr/bin", "/bin"];
+const FOLDERS: &str = "/usr/sbin:/sbin:/usr/bin:/bin";
 
 /// Loads the image for helper containers into the container engine, and returns its tag. This is
 /// quick if the engine already has the image.
@@ -64,10 +64,8 @@ pub async fn tools(engine: &Engine, late: bool) -> anyhow::Result<String> {
 
 /// Finds a program on this machine. If it is missing, the error suggests installing `package`.
 fn program(name: &str, package: &str) -> anyhow::Result<PathBuf> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let folders = std::env::split_paths(&path).chain(FOLDERS.map(PathBuf::from));
-    let found = folders.map(|folder| folder.join(name)).find(|path| path.is_file());
-    found.ok_or_else(|| {
+    let found = which::which(name).or_else(|_| which::which_in(name, Some(FOLDERS), "/"));
+    found.map_err(|_| {
         let text = format!(
             "no {name} on this machine; this network fault needs it. \
              Install the package {package}. Or try partition, pause or kill."
