@@ -2,10 +2,11 @@
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
-use std::io::{IsTerminal, Write};
+use std::io::Write;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use anstream::{AutoStream, ColorChoice};
 use futures_util::StreamExt;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -66,8 +67,7 @@ pub(crate) async fn logs(
         }));
     }
     drop(sender);
-    let wanted = !what.plain && std::env::var_os("NO_COLOR").is_none();
-    let colour = wanted && std::io::stdout().is_terminal();
+    let colour = !what.plain && AutoStream::choice(&std::io::stdout()) != ColorChoice::Never;
     let window = if follow { WINDOW } else { Duration::MAX };
     let printed = merge(receiver, window, &mut |stamp, node, text| {
         if what.only.is_some_and(|only| !only.is_match(text)) {
