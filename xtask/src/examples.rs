@@ -12,10 +12,6 @@ use chapters::project::{Page, Project, examples};
 use lab::cluster::{Example, Placed};
 use lab::paths::Exit;
 
-/// The examples that also run without containers. Each of their hosts writes only to a directory of
-/// its own below `/tmp`.
-const HARMLESS: [&str; 1] = ["etcd1"];
-
 /// The arguments of `cargo xtask examples`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
@@ -49,9 +45,7 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
     if let Some(name) = names.iter().find(|name| !known.contains(name)) {
         return Err(absent(name, &known));
     }
-    if !names.is_empty() && names.iter().all(|name| HARMLESS.contains(&name.as_str())) {
-        lab::accept_plain_processes()?;
-    }
+    lab::accept_plain_processes(&names)?;
     // A reader who names an example wants to see it run, even if it has passed before.
     options.no_cache |= !names.is_empty();
 

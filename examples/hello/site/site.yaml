@@ -16,11 +16,11 @@ vars:
     <body style="font: 1.2rem system-ui; margin: 2rem">
     <h1>Healthy web servers</h1>
 resources:
-  # Nodes that are plain processes share your machine, so each has a loopback address of its own.
+  # Nodes that are plain processes share your machine, so each is told its address and a free port.
   output:
-  - name: ip
+  - name: listen
     shell: /bin/sh
-    cmd: echo "${NODE_ADDRESS:-{{ me.facts.ip }}}"
+    cmd: echo "${NODE_ADDRESS:-{{ me.facts.ip | default('') }}}:${NODE_PORT:-8080}"
   file:
   - name: "{{ root }}/"
     state: exists
@@ -33,16 +33,16 @@ resources:
   - name: server
     shell: /bin/sh
     cmd: |
-      busybox httpd -f -p {{ outputs.ip }}:8080 -h {{ root }} >/dev/null 2>&1 &
+      busybox httpd -f -p {{ outputs.listen }} -h {{ root }} >/dev/null 2>&1 &
       echo $! >{{ root }}/pid
-    nifcmd: busybox nc {{ outputs.ip }} 8080
+    nifcmd: busybox nc {{ outputs.listen | replace(':', ' ') }}
     watchshell: /bin/sh
-    watchcmd: while sleep 1; do busybox nc {{ outputs.ip }} 8080 2>/dev/null || echo gone; done
+    watchcmd: while sleep 1; do busybox nc {{ outputs.listen | replace(':', ' ') }} 2>/dev/null || echo gone; done
     after: file[{{ root }}/]
   probe:
   - name: health
     hosts: {groups: web}
-    url: http://{{ outputs.ip }}:8080/
+    url: http://{{ outputs.listen }}/
     contains: from {{ me.host }}
     every: 1s
     timeout: 10s
@@ -50,7 +50,7 @@ resources:
   value:
   - name: address
     hosts: {groups: web}
-    any: "{{ outputs.ip }}:8080"
+    any: "{{ outputs.listen }}"
     after: probe[health]
     export:
       while: probe[health]

@@ -1,11 +1,13 @@
 //! Paths in the repository, the command for cargo, and the exit codes of `cargo xtask`.
 
 use std::fmt;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::sync::LazyLock;
 
 use anyhow::Context as _;
+use nix::unistd::geteuid;
 
 /// An error with an exit code. If a command fails with an `Exit` as the root cause, the process
 /// exits with this code.
@@ -87,8 +89,15 @@ pub fn program() -> anyhow::Result<PathBuf> {
 
 /// Whether `program` is in `PATH`.
 pub fn is_installed(program: &str) -> bool {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    std::env::split_paths(&path).any(|folder| folder.join(program).is_file())
+    which::which(program).is_ok()
+}
+
+/// The directory in an environment variable, unless it belongs to another user. `su` and `sudo`
+/// can pass on the variables of the user who has called them.
+pub(crate) fn own_directory(variable: &str) -> Option<PathBuf> {
+    let path = PathBuf::from(std::env::var_os(variable)?);
+    let is_foreign = path.metadata().is_ok_and(|data| data.uid() != geteuid().as_raw());
+    (!is_foreign).then_some(path)
 }
 
 /// The absolute path of this workspace's target folder.

@@ -19,6 +19,8 @@ pub const VERSION: &str = "quorate --version";
 pub const CONFIGURATION: &str = "/etc/quorate";
 /// The graph file that a node's agent applies.
 pub const GRAPH: &str = "/etc/quorate/site.yaml";
+/// The name of that file, and of the graph file in a site's directory.
+pub(crate) const SITE_FILE: &str = "site.yaml";
 /// The content of the graph file in a new node.
 pub(crate) const EMPTY_GRAPH: &str = "graph: site\n";
 /// The script that starts the agent in a node of `cluster up`.
@@ -31,8 +33,6 @@ pub const TOKEN: &str = "/etc/quorate/token";
 pub const STATE: &str = "/var/lib/quorate";
 /// The first process of a Debian node. Its arguments are the command of the agent's service.
 pub(crate) const NODE_INIT: &str = "/usr/local/sbin/node-init";
-/// The agent's socket in a node.
-pub(crate) const SOCKET: &str = "/var/lib/quorate/agent.sock";
 
 /// The name of the container image for nodes. Without the prefix `localhost/`, Podman would look up
 /// the name in registries.

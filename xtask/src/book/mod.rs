@@ -137,6 +137,7 @@ pub(crate) fn run(args: Args, program: &clap::Command) -> anyhow::Result<ExitCod
             // Other books may describe programs whose commands and flags the toolkit does not know.
             if project.is_own() {
                 check_prose(&chosen, &[], program)?;
+                lab::accept_plain_processes(&options.chapter)?;
             }
             check::run(&project, &chosen, &options, options.chapter.is_empty())
         }

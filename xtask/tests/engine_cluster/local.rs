@@ -53,7 +53,7 @@ fn engine_plain_processes_are_a_cluster_where_no_engine_answers() {
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{said}");
     assert!(said.contains("notice: no container engine answered at unix:///nowhere"), "{said}");
-    assert!(said.contains("plain processes on this machine (--engine local)"), "{said}");
+    assert!(said.contains("the nodes are plain processes on this machine"), "{said}");
     let text = String::from_utf8_lossy(&output.stdout);
     for part in ["127.0.", ".11:2379", "3 of 3 voters, leader h", "h3    voter"] {
         assert!(text.contains(part), "{part} is not in\n{text}");
@@ -86,6 +86,73 @@ fn engine_plain_processes_are_a_cluster_where_no_engine_answers() {
     assert_eq!(demo.expect(0, &["down"]).trim(), "nothing to remove");
     let text = run_auto(&demo, &["status"]);
     assert_eq!(text.status.code(), Some(3), "{text:?}");
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn unasked_processes_take_only_the_two_examples() {
+    let demo = Named::local("t-unasked");
+    let run = |code: i32, arguments: &[&str]| {
+        let output = run_auto(&demo, arguments);
+        assert_eq!(output.status.code(), Some(code), "{arguments:?}: {output:?}");
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+    };
+    let mine = demo.folder().join("mine");
+    let site = demo.folder().join("own.yaml");
+    let text = format!("graph: own\nresources:\n  file: [{{name: {mine:?}, state: exists}}]\n");
+    std::fs::write(&site, text).unwrap();
+    let site = site.to_str().unwrap();
+    let example = lab::paths::root().join("examples/etcd1/etcd1a.yaml");
+
+    run(0, &["up", "--nodes", "1", "--wait", "120s"]);
+    assert!(run(0, &["status"]).contains("plain processes on this machine"));
+    for refused in [
+        &["deploy", site][..],
+        &["cp", site, "h1:/etc/quorate/site.yaml"],
+        &["up", "--nodes", "1", "--deploy", site],
+        &["up", "--example", "meta"],
+        &["snapshot", "restore", site],
+    ] {
+        let said = run(5, refused);
+        assert!(said.contains("repair Docker") && said.contains("pass --engine local"), "{said}");
+    }
+    assert!(!mine.exists());
+
+    run(0, &["deploy", example.to_str().unwrap()]);
+    let seen = demo.until(&["exec", "h1", "--", "grep -H . /tmp/mgmtA/f?"]);
+    assert_eq!(seen, "/tmp/mgmtA/fA:i am fA, exported from host A\n");
+    assert!(demo.folder().join("examples/quorate-t-unasked/mgmtA/fA").exists());
+
+    run(0, &["up", "--nodes", "1", "--engine", "local"]);
+    run(0, &["deploy", site]);
+    assert!(mine.exists());
+    run(0, &["down"]);
+    assert!(!demo.folder().join("examples/quorate-t-unasked").exists());
+    run(5, &["up", "--deploy", site]);
+}
+
+#[test]
+#[ignore = "needs a container engine"]
+fn engine_one_name_is_one_cluster() {
+    super::need_engine();
+    let (demo, folder) = (Named::new("twin"), tempfile::tempdir().unwrap());
+    let run = |engine: &str, arguments: &[&str]| {
+        let mut command = demo.command(arguments);
+        command.env("QUORATE_LOCAL", folder.path()).env("QUORATE_ENGINE", engine);
+        let output = command.output().unwrap();
+        (output.status.code().unwrap(), String::from_utf8(output.stderr).unwrap())
+    };
+    let up = ["up", "--nodes", "1", "--no-agents"];
+
+    assert_eq!(run("local", &up).0, 0);
+    let (refused, again) = (run("docker", &up), run("auto", &up));
+    assert_eq!(run("auto", &["down"]).0, 0);
+    assert!(refused.0 == 5 && refused.1.contains("down --engine local"), "{refused:?}");
+    assert!(again.0 == 0 && again.1.contains("To switch to containers"), "{again:?}");
+
+    assert_eq!(run("docker", &up).0, 0);
+    let refused = run("local", &up);
+    assert!(refused.0 == 5 && refused.1.contains("down --engine docker"), "{refused:?}");
 }
 
 fn commands_and_files(demo: &Named) {

@@ -36,6 +36,7 @@ mod named;
 mod net_admin;
 mod nodes;
 mod power;
+mod pruned;
 mod refused;
 mod screen;
 mod slow;

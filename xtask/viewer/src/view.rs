@@ -103,7 +103,7 @@ impl Session<'_> {
     fn start(&mut self, line: &str, expected: u8, answer: Option<Answer>) -> anyhow::Result<()> {
         let mut command = Command::new(paths::program()?);
         command.args(line.split(' ')).current_dir(paths::root()).stdin(Stdio::null());
-        let engine = if self.request.engine.is_local() { "local" } else { "docker" };
+        let engine = self.request.engine.as_choice();
         command.envs([("QUORATE_CLUSTER", self.request.cluster), ("QUORATE_ENGINE", engine)]);
         command.env(VIEWED, "1");
         let mut output = None;

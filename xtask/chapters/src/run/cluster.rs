@@ -285,7 +285,7 @@ impl Cluster for Real {
         if let Some(own) = &self.own {
             return own.to_real(text);
         }
-        let text = self.addresses.to_book(text);
+        let text = self.lab.as_stored(&self.addresses.to_book(text));
         self.subnet().map_or_else(|| text.clone(), |own| text.replace(BOOK_SUBNET, &own))
     }
 

@@ -148,6 +148,12 @@ pub(crate) enum Verb {
         #[arg(long)]
         volumes: bool,
     },
+    // Without this, the error for these words would suggest `delay`.
+    #[command(hide = true, aliases = ["destroy", "remove", "rm"])]
+    Delete {
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        _words: Vec<String>,
+    },
     /// List clusters
     Ls,
     /// Remove old images, and any clusters that were left behind when a command was killed
@@ -541,7 +547,7 @@ pub(crate) enum CutVerb {
         #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u32).range(1..=100))]
         pct: Option<u32>,
         /// Drop only packets from these nodes
-        #[arg(long = "from", value_name = "H", alias = "to")]
+        #[arg(long = "from", value_name = "H")]
         to: Vec<String>,
         #[command(flatten)]
         lasting: Lasting,

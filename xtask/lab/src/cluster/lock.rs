@@ -8,7 +8,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::plan::labels::Owner;
 use super::plan::leftovers::Owned;
-use crate::paths::Exit;
+use crate::paths::{Exit, own_directory};
 
 /// The current Unix time in seconds.
 pub(crate) fn now() -> u64 {
@@ -136,8 +136,8 @@ fn busy(cluster: &str, text: &str, now: u64) -> String {
 }
 
 fn runtime_folder() -> PathBuf {
-    match std::env::var_os("XDG_RUNTIME_DIR") {
-        Some(folder) if PathBuf::from(&folder).is_dir() => PathBuf::from(folder).join("quorate"),
+    match own_directory("XDG_RUNTIME_DIR") {
+        Some(folder) if folder.is_dir() => folder.join("quorate"),
         _ => std::env::temp_dir().join(format!("quorate-{}", nix::unistd::getuid())),
     }
 }

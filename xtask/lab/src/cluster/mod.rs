@@ -24,6 +24,7 @@ mod args;
 pub(crate) mod choose;
 pub(crate) mod event;
 pub(crate) mod find;
+mod harmless;
 pub(crate) mod inside;
 pub(crate) mod lock;
 pub(crate) mod network;
@@ -97,6 +98,7 @@ pub fn run(
             up.describe(examples)?;
         }
         Verb::Snapshot(SnapshotVerb::Restore { shape, .. }) => shape.given.debian_image.select(),
+        Verb::Delete { .. } => return Err(no_such_verb()),
         Verb::Cut(cut) => cut.check()?,
         Verb::Deploy(deploy) => deploy.move_own_flags(&mut global).unwrap_or_else(|e| e.exit()),
         _ => {}
@@ -115,7 +117,7 @@ pub fn run(
                 nodes::down::collect(&engines, older_than, dry_run, &ui).await
             }
             Verb::View(how) => {
-                let engine = &choose::one(global.engine, &global.name, true).await?;
+                let engine = &choose::for_creation(global.engine, &global.name).await?;
                 view(ViewRequest {
                     engine,
                     cluster: &global.name,
@@ -130,9 +132,7 @@ pub fn run(
                 .await
             }
             verb => {
-                let makes =
-                    matches!(&verb, Verb::Up(_) | Verb::Snapshot(SnapshotVerb::Restore { .. }));
-                let mut engine = choose::one(global.engine, &global.name, makes).await?;
+                let mut engine = engine_for(&verb, &global).await?;
                 if let Some(wait) = verb.wait() {
                     engine.allow_each_step(wait);
                 }
@@ -148,6 +148,29 @@ pub fn run(
     })
 }
 
+/// The error for the words that other tools have for removing something.
+fn no_such_verb() -> anyhow::Error {
+    let text = "there is no such command; `cargo xtask cluster down` removes a cluster, and \
+                `cargo xtask cluster node rm H` removes a node";
+    Exit::error(Exit::USAGE, text)
+}
+
+/// Chooses the engine for a subcommand that works on one cluster.
+async fn engine_for(verb: &Verb, global: &Global) -> anyhow::Result<Engine> {
+    if matches!(verb, Verb::Up(_) | Verb::Snapshot(SnapshotVerb::Restore { .. })) {
+        return choose::for_creation(global.engine, &global.name).await;
+    }
+    let engine = choose::existing(global.engine, &global.name).await;
+    match (verb, &engine) {
+        (Verb::Status(_) | Verb::Deploy(_) | Verb::Shell { .. }, Ok(engine)) => {
+            choose::mention_plain_processes(engine);
+        }
+        (Verb::Down { .. }, Err(_)) => choose::mention_others(&global.name).await,
+        _ => {}
+    }
+    engine
+}
+
 /// Prepares as much of the image for a subcommand as is possible without the agent.
 pub fn prefetch(Args { global, verb }: Args) -> anyhow::Result<ExitCode> {
     let (debian, given) = match verb {
@@ -157,7 +180,7 @@ pub fn prefetch(Args { global, verb }: Args) -> anyhow::Result<ExitCode> {
     };
     given.debian_image.select();
     crate::interrupt::block_on(async move |_| {
-        let engine = choose::one(global.engine, &global.name, true).await?;
+        let engine = choose::for_creation(global.engine, &global.name).await?;
         image::prefetch(&engine, &given, debian.as_ref(), &global.ui()).await?;
         Ok(ExitCode::SUCCESS)
     })
@@ -176,10 +199,17 @@ async fn act(
     };
     match verb {
         Verb::Up(up) => {
-            let sent = up.deploy.as_deref().map(Sent::read).transpose()?;
+            if let Some(name) = &up.example {
+                let is_harmless = harmless::EXAMPLES.contains(&name.as_str());
+                harmless::check(engine, &format!("the example {name}"), is_harmless)?;
+            }
+            let sent = up.deploy.as_deref().map(|path| Sent::read_for(engine, path)).transpose()?;
             let sent = sent.filter(|_| !up.plan);
             let names_view = !up.no_agents && std::env::var_os(VIEWED).is_none();
             let is_new = bring_up(engine, global, &up, stop, &ui).await?;
+            if !up.plan {
+                choose::remember(engine, cluster).await?;
+            }
             // Nodes that existed before may have another source than the example needs.
             if up.described.is_some() && !up.plan {
                 if up.is_for_deploys() {
@@ -203,7 +233,8 @@ async fn act(
             Ok(code)
         }
         Verb::Deploy(Deploy { directory, flags }) => {
-            let sent = Sent::read(&directory)?;
+            let sent = Sent::read_for(engine, &directory)?;
+            choose::remember(engine, cluster).await?;
             inside::deploy::deploy(engine, global, &sent, &flags, (stop, &ui)).await
         }
         Verb::Status(status) => status::list::status(engine, global, &status).await,
@@ -226,6 +257,7 @@ async fn act(
             inside::shell::shell(engine, cluster, &node, &command).await
         }
         Verb::Cp { source, target } => {
+            choose::remember(engine, cluster).await?;
             for line in inside::copy::copy(engine, cluster, &source, &target).await? {
                 ui.line("copied", &line);
             }
@@ -249,6 +281,7 @@ async fn act(
             nodes::resize::remove(engine, cluster, &nodes, &how, (stop, &ui)).await
         }
         Verb::Cut(verb) => cut_off(engine, global, verb, (stop, &ui)).await,
+        Verb::Delete { .. } => Err(no_such_verb()),
         Verb::Faults => network::partition::faults(engine, cluster, global.json).await,
         Verb::Snapshot(SnapshotVerb::Save { file }) => {
             nodes::snapshot::save(engine, cluster, &file, global.json).await
@@ -354,6 +387,8 @@ async fn bring_back(
     stop: &Stop,
     ui: &Ui,
 ) -> anyhow::Result<ExitCode> {
+    // A snapshot holds the deploys of its cluster.
+    harmless::check(engine, &format!("the snapshot {}", file.display()), false)?;
     let start = Instant::now();
     let _lock = lock::lock(&global.name)?;
     let mut image = image::prepare(engine, &shape.given, shape.debian().as_ref(), ui).await?;
@@ -361,6 +396,7 @@ async fn bring_back(
     let loaded = stop.race(image::ensure(engine, &mut image, ui)).await?;
     image::report(ui, &image, &loaded, start);
     nodes::snapshot::restore(engine, &wanted, file, stop, ui).await?;
+    choose::remember(engine, &global.name).await?;
     let ours = find::cluster(engine, &global.name).await?;
     let view = status::look::view(engine, &global.name, &ours).await;
     print_made(&view, Some(SHOW_STATUS), global, ui);
@@ -397,6 +433,9 @@ async fn bring_up(
     let mut image = image::prepare(engine, &up.shape.given, up.shape.debian().as_ref(), ui).await?;
     let wanted = up.wanted(&global.name, (&image.tag, &image.key));
     let mut listed = nodes::up::sweep(engine, &wanted.cluster).await?;
+    if !up.recreate && nodes::marker::restore_network(engine, &global.name, &listed, ui).await? {
+        listed = find::all(engine).await?;
+    }
     if up.recreate && matches!(plan::plan(&wanted, &listed), Err(plan::Conflict::Differs(_))) {
         nodes::down::remove(engine, &listed.of(&wanted.cluster)).await?;
         listed = find::all(engine).await?;

@@ -16,7 +16,8 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 pub async fn web_address(engine: &Engine, cluster: &str) -> Option<SocketAddr> {
     let place = find::cluster(engine, cluster).await.ok()?.place()?;
     if place.local() {
-        return Some((place.ip(1), WEB_PORT).into());
+        // See `NODE_PORT` in the environment of plain processes.
+        return Some((place.ip(1), place.port(1)).into());
     }
     Some((Ipv4Addr::LOCALHOST, place.web_port()).into())
 }

@@ -65,6 +65,10 @@ const WITHOUT_TLS: &str = "The engine seems to demand TLS, which this tool does 
     tcp://docker:2375. Elsewhere, forward the engine's socket with ssh -L, and point DOCKER_HOST \
     at that socket";
 
+/// The next step for an engine on another machine.
+const WITHOUT_SSH: &str = "This tool does not use ssh:// addresses. Run it on that machine, or \
+    forward the engine's socket with ssh -L, and point DOCKER_HOST at that socket";
+
 /// Labels, sorted.
 pub type Labels = BTreeMap<String, String>;
 
@@ -74,6 +78,8 @@ pub struct Engine {
     backend: Backend,
     about: About,
     context: Option<String>,
+    /// False for plain processes that the user has not asked for.
+    takes_any_site: bool,
     shells: shells::Shells,
     step_limit: Duration,
     /// The socket of the engine, if that is Podman.
@@ -347,6 +353,7 @@ impl Engine {
             backend: Backend::Docker(docker),
             about,
             context: endpoint.context,
+            takes_any_site: true,
             step_limit: STEP_LIMIT,
             podman,
             limits: Arc::default(),
@@ -354,7 +361,8 @@ impl Engine {
         })
     }
 
-    /// The engine that runs nodes as plain processes of this machine.
+    /// The engine that runs nodes as plain processes of this machine. They take only the harmless
+    /// examples.
     ///
     /// # Errors
     /// Fails on systems other than Linux.
@@ -365,11 +373,39 @@ impl Engine {
             backend: Backend::Local(local),
             about,
             context: None,
+            takes_any_site: false,
             step_limit: STEP_LIMIT,
             podman: None,
             limits: Arc::default(),
             shells: Default::default(),
         })
+    }
+
+    /// Lets plain processes apply any site to this machine, because the user has asked for them.
+    pub(crate) fn taking_any_site(self) -> Engine {
+        Engine { takes_any_site: true, ..self }
+    }
+
+    /// Whether the nodes may apply other sites than the harmless examples.
+    pub(crate) fn takes_any_site(&self) -> bool {
+        self.takes_any_site
+    }
+
+    /// The value of `--engine` with which another command gets the same engine and no more rights.
+    pub fn as_choice(&self) -> &'static str {
+        match (&self.backend, self.takes_any_site) {
+            (Backend::Docker(_), _) => "docker",
+            (Backend::Local(_), true) => "local",
+            (Backend::Local(_), false) => "auto",
+        }
+    }
+
+    /// The text of a file as the nodes in `network` store it. Only plain processes change it.
+    pub(crate) fn as_stored(&self, network: &str, text: &str) -> String {
+        match &self.backend {
+            Backend::Docker(_) => text.to_owned(),
+            Backend::Local(local) => local.as_stored(network, text),
+        }
     }
 
     /// Makes sure that no step gets less time than the user's `--wait`.
@@ -435,7 +471,9 @@ fn silent(endpoint: &Endpoint, why: &str) -> String {
         Some(address) => address.ends_with("/podman.sock"),
         None => !is_denied && is_installed("podman"),
     };
-    let next = if endpoint.expects_tls() {
+    let next = if endpoint.address().starts_with("ssh://") {
+        WITHOUT_SSH
+    } else if endpoint.expects_tls() {
         WITHOUT_TLS
     } else {
         advice(is_denied, wants_podman, nix::unistd::geteuid().is_root())

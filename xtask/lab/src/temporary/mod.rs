@@ -257,6 +257,11 @@ impl Lab {
         })
     }
 
+    /// The text of a file as the nodes store it. Plain processes move the examples out of `/tmp`.
+    pub fn as_stored(&self, text: &str) -> String {
+        self.engine.as_stored(&names::network(self.name()), text)
+    }
+
     /// Writes files and directories in a node. Their paths start at `/`.
     pub fn upload_all(&self, node: &str, entries: &[FileEntry]) -> anyhow::Result<()> {
         Ok(runtime()?.block_on(self.engine.upload(&self.container(node)?, "/", entries))?)
@@ -465,12 +470,19 @@ pub async fn remove_cluster(engine: &Engine, cluster: &str) -> anyhow::Result<()
 /// Set by [`accept_plain_processes`].
 static USES_PLAIN_PROCESSES: AtomicBool = AtomicBool::new(false);
 
-/// Lets the labs of this process consist of plain processes if no container engine responds. Their
-/// commands then change this machine, so the caller must know that they do no harm.
-pub fn accept_plain_processes() -> anyhow::Result<()> {
+/// The pages whose steps and recorded output also suit plain processes.
+const PAGES_WITHOUT_ENGINE: [&str; 1] = ["etcd1"];
+
+/// Lets the labs of this process consist of plain processes if no container engine responds, and
+/// if all these pages of quorate's own book and examples are harmless to this machine.
+pub fn accept_plain_processes(pages: &[String]) -> anyhow::Result<()> {
+    let is_harmless = |page: &String| PAGES_WITHOUT_ENGINE.contains(&page.as_str());
+    if pages.is_empty() || !pages.iter().all(is_harmless) {
+        return Ok(());
+    }
     if let Err(failure) = runtime()?.block_on(Engine::connect()) {
         eprintln!("notice: {failure}");
-        crate::cluster::choose::warn();
+        crate::cluster::choose::mention_plain_processes(&Engine::local()?);
         USES_PLAIN_PROCESSES.store(true, Ordering::Relaxed);
     }
     Ok(())

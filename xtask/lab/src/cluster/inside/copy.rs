@@ -4,8 +4,8 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Component, Path, PathBuf};
 
 use super::command;
-use crate::cluster::find;
 use crate::cluster::plan::{labels, names};
+use crate::cluster::{find, harmless};
 use crate::engine::{Container, Engine, FileEntry, State, Trouble, quoted};
 use crate::paths::Exit;
 
@@ -201,6 +201,7 @@ pub(crate) async fn put(
     if name.is_empty() {
         return Err(Exit::error(2, format!("{path} is a directory; add the name of the file")));
     }
+    harmless::check_copy(engine, path, bytes)?;
     // Skip the temporary file in two cases. A stopped node cannot run `mv` to rename the file. And
     // if the nodes are local processes instead of containers, `upload` is already atomic.
     if node.state != State::Running || engine.is_local() {
@@ -360,10 +361,5 @@ mod tests {
         assert_eq!(place("../there", "etc/quorate/a"), Some("../there/quorate/a".into()));
         assert_eq!(place("there", "./a"), Some("there/a".into()));
         assert_eq!(place("there", "etc/../../a"), None);
-    }
-
-    #[test]
-    fn quotes_in_file_names_are_kept() {
-        assert_eq!(quoted("a'b c"), "'a'\\''b c'");
     }
 }

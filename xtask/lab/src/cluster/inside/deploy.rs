@@ -12,11 +12,11 @@ use crate::cluster::args::Global;
 use crate::cluster::nodes::graph_source;
 use crate::cluster::plan::cuts::{self, Cut};
 use crate::cluster::plan::{labels, names};
-use crate::cluster::{find, lock, web_page};
+use crate::cluster::{find, harmless, lock, web_page};
 use crate::engine::{Engine, FileEntry, NO_LIMIT, State};
 use crate::interrupt::Stop;
 use crate::paths::Exit;
-use crate::project::CONFIGURATION;
+use crate::project::{CONFIGURATION, SITE_FILE};
 use crate::ui::Ui;
 
 /// Git's metadata directory, which `quorate deploy` ignores.
@@ -43,7 +43,7 @@ impl Sent {
     /// # Errors
     /// Fails on a symbolic link, a special file or an unreadable entry. Also fails if the total
     /// size is too large.
-    pub(crate) fn read(path: &Path) -> anyhow::Result<Sent> {
+    fn read(path: &Path) -> anyhow::Result<Sent> {
         let wrong = |path: &Path, why: &dyn std::fmt::Display| {
             Exit::error(Exit::FAILED, format!("cannot deploy {}: {why}", path.display()))
         };
@@ -80,6 +80,23 @@ impl Sent {
         // Sort by path, so that each directory comes before its files.
         files.sort_by(|one, other| one.path.cmp(&other.path));
         Ok(Sent { name, files })
+    }
+
+    /// Like [`Sent::read`], but also fails if the nodes of this engine must not apply the files.
+    pub(crate) fn read_for(engine: &Engine, path: &Path) -> anyhow::Result<Sent> {
+        let sent = Sent::read(path)?;
+        harmless::check(engine, &format!("a deploy of {}", path.display()), sent.is_example())?;
+        Ok(sent)
+    }
+
+    /// Whether each graph file that a node could choose belongs to a harmless example.
+    fn is_example(&self) -> bool {
+        let is_graph_file = |file: &&FileEntry| match file.path.split_once('/') {
+            None | Some((_, SITE_FILE)) => true,
+            Some((_, name)) => name.strip_suffix(".yaml").and_then(names::number).is_some(),
+        };
+        let graph_files = Vec::from_iter(self.files.iter().filter(is_graph_file));
+        !graph_files.is_empty() && graph_files.iter().all(|file| harmless::is_example(&file.bytes))
     }
 }
 
@@ -267,6 +284,18 @@ mod tests {
         assert_eq!(paths, ["site/", "site/files/", "site/files/motd", "site/site.yaml"]);
         let one = Sent::read(&site.join("site.yaml")).unwrap();
         assert_eq!((one.name.as_str(), one.files.len()), ("site.yaml", 1));
+    }
+
+    #[test]
+    fn graph_file_of_one_host_makes_an_example_foreign() {
+        let site = tempfile::tempdir().unwrap();
+        let is_example_with = |name: &str, text: &str| {
+            fs::write(site.path().join(name), text).unwrap();
+            Sent::read(site.path()).unwrap().is_example()
+        };
+        assert!(!is_example_with("vars.yaml", "greeting: Hi\n"));
+        assert!(is_example_with("site.yaml", "graph: hello\n"));
+        assert!(!is_example_with("h2.yaml", "graph: mine\n"));
     }
 
     #[test]

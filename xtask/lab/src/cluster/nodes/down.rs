@@ -7,7 +7,7 @@ use std::time::Instant;
 use futures_util::future::join_all;
 
 use crate::cluster::plan::{Listed, labels, leftovers};
-use crate::cluster::{find, lock};
+use crate::cluster::{choose, find, lock};
 use crate::engine::Engine;
 use crate::image;
 use crate::paths::Exit;
@@ -43,16 +43,7 @@ pub(crate) async fn down(
     let mut left = Vec::new();
     if !one(engine, cluster, volumes, ui, &mut left).await? {
         ui.line("nothing to remove", "");
-        // A person may have misspelt the name. A script only makes sure that it is free.
-        let all = find::all(engine).await?;
-        let mut others = Vec::from_iter(all.clusters());
-        others.retain(|name| !all.of(name).containers.is_empty());
-        if !others.is_empty() && std::io::IsTerminal::is_terminal(&std::io::stderr()) {
-            eprintln!(
-                "note: there is no cluster {cluster}; --name selects one of {}",
-                others.join(", ")
-            );
-        }
+        choose::mention_others(cluster).await;
     }
     whole(&left)
 }

@@ -4,6 +4,7 @@ pub(crate) mod down;
 pub(crate) mod example;
 pub(crate) mod graph_source;
 mod hosts;
+pub(crate) mod marker;
 pub(crate) mod power;
 pub(crate) mod resize;
 pub(crate) mod snapshot;

@@ -5,10 +5,11 @@ use std::process::ExitCode;
 
 use futures_util::future::join_all;
 
-use super::hosts;
+use super::{hosts, marker};
 use crate::cluster::network::{exchange, partition, unplug};
+use crate::cluster::plan::names;
 use crate::cluster::{find, lock};
-use crate::engine::{Answer, Container, Engine, Power, State, Trouble};
+use crate::engine::{Answer, Container, Engine, Power, State};
 use crate::paths::Exit;
 use crate::ui::Ui;
 
@@ -28,19 +29,20 @@ pub(crate) async fn power(
     let starts = matches!(power, Power::Start | Power::Restart);
     if starts {
         unplug::startable(engine, cluster, &names).await?;
+        marker::restore_network(engine, cluster, &find::all(engine).await?, ui).await?;
     }
     let work = nodes.iter().map(|(node, container)| async move {
         let _turn = if power == Power::Pause { lock::freezing(node).await.ok() } else { None };
-        (node, switch(engine, container, power).await)
+        (node, container.state, switch(engine, container, power).await)
     });
     let (past, mut failed) = (past(power), Vec::new());
-    for (node, done) in join_all(work).await {
+    for (node, state, done) in join_all(work).await {
         match done {
             Ok(()) => ui.line(past, node),
-            Err(failure) if failure.trouble == Trouble::Conflict => {
-                failed.push(format!("{node}: not possible in its current state ({failure})"));
+            Err(failure) => {
+                let why = obstacle(cluster, node, state, power);
+                failed.push(format!("{node}: {}", why.unwrap_or_else(|| failure.to_string())));
             }
-            Err(failure) => failed.push(format!("{node}: {failure}")),
         }
     }
     if starts {
@@ -52,6 +54,21 @@ pub(crate) async fn power(
     }
     let code = if failed.len() == nodes.len() { Exit::FAILED } else { Exit::PARTIAL };
     Err(Exit::error(code, format!("not {past}: {}", failed.join("; "))))
+}
+
+/// Says why the state of a node rules this change out, if it does.
+fn obstacle(cluster: &str, node: &str, state: State, power: Power) -> Option<String> {
+    let advice = |verb| format!("run `cargo xtask cluster{} {verb} {node}`", names::flag(cluster));
+    match (state, power) {
+        (State::Exited | State::Created, Power::Kill | Power::Pause | Power::Unpause) => {
+            Some(format!("it is not running; to start it, {}", advice("start")))
+        }
+        (State::Paused, Power::Pause | Power::Start) => {
+            Some(format!("it is paused; to resume it, {}", advice("unpause")))
+        }
+        (State::Running, Power::Unpause) => Some("it is not paused".to_owned()),
+        _ => None,
+    }
 }
 
 /// Changes the state of one node, which keeps its `/etc/hosts`.

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use super::marker;
 use super::up::{self, UpOptions};
 use super::wait::Wait;
 use crate::cluster::args::ResizeArgs;
@@ -240,8 +241,15 @@ pub(crate) async fn remove(
         let lock = lock::lock(cluster)?;
         let ours = find::cluster(engine, cluster).await?;
         let nodes = ours.nodes();
+        let mut remaining = ours.intended_nodes();
+        let was_intended = names::number(host).is_some_and(|number| remaining.remove(&number));
         let Some((_, container)) = nodes.iter().find(|(node, _)| node == host) else {
-            ui.line("unchanged", &format!(" there is no {host}"));
+            if was_intended && !how.plan {
+                marker::record_nodes(engine, cluster, &ours, &remaining).await?;
+                ui.line("removed", &format!("{host}, whose container was already gone"));
+            } else {
+                ui.line("unchanged", &format!(" there is no {host}"));
+            }
             continue;
         };
         if nodes.len() == 1 {
@@ -264,6 +272,7 @@ pub(crate) async fn remove(
         // node.
         partition::heal(engine, cluster, std::slice::from_ref(host), &Ui::new(true, true)).await?;
         engine.remove_container(&container.id).await?;
+        marker::record_nodes(engine, cluster, &ours, &remaining).await?;
         engine.remove_volume(&names::state(cluster, host)).await?;
         ui.line("removed", host);
         let goal = if leaves { Goal::Gone(host.clone()) } else { Goal::There(Vec::new()) };

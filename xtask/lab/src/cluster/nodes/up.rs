@@ -12,17 +12,17 @@ use futures_util::{FutureExt, StreamExt};
 use tokio::sync::OnceCell;
 
 use super::wait::{Deadline, Wait};
-use super::{down, graph_source, hosts, token};
-use crate::cluster::inside::{command, copy};
+use super::{down, graph_source, hosts, marker, token};
+use crate::cluster::inside::{command, copy, deploy};
 use crate::cluster::network::{exchange, partition, unplug};
 use crate::cluster::plan::addresses::{Place, Site};
 use crate::cluster::plan::chosen::ChosenAddresses;
-use crate::cluster::plan::labels::Owner;
+use crate::cluster::plan::labels::{Lease, Owner};
 use crate::cluster::plan::objects::{Agent, Wanted};
 use crate::cluster::plan::{Conflict, Listed, Step, addresses, labels, leftovers, names};
 use crate::cluster::status::{Goal, Node, View, look};
 use crate::cluster::{RECORDED, find, lock, plan};
-use crate::engine::{Engine, FileEntry, NetworkSpec, Power, Trouble};
+use crate::engine::{Engine, FileEntry, NetworkSpec, Power, State, Trouble};
 use crate::interrupt::Stop;
 use crate::paths::Exit;
 use crate::project::TOKEN;
@@ -35,6 +35,8 @@ use crate::ui::{Phase, Ui};
 const ASK_EVERY: Duration = Duration::from_millis(200);
 /// While the cluster forms, the other nodes are asked this often, to show the progress.
 const ASK_ALL_EVERY: Duration = Duration::from_secs(5);
+/// How often a node is asked whether the name of a lost node is free again.
+const ASK_NAME_EVERY: Duration = Duration::from_secs(1);
 /// How many spares join at once. With more, their requests time out, and the repetitions keep the
 /// machine too busy for any of them.
 const JOINS_PER_PROCESSOR: usize = 2;
@@ -169,7 +171,9 @@ async fn make(
         }
         Err(failure) if manner.keep_on_failure => {
             // Mark the cluster as complete, so that the next `gc` does not remove it as a leftover.
-            run.marker().await?;
+            if let Some(place) = find::all(engine).await?.of(&wanted.cluster).place() {
+                run.marker(&place).await?;
+            }
             Err(failure)
         }
         Err(failure) => {
@@ -258,8 +262,17 @@ impl<'a> Run<'a> {
             None => None,
         };
         self.check()?;
-        if !listed.of(&self.wanted.cluster).finished() {
-            self.marker().await?;
+        let ours = listed.of(&self.wanted.cluster);
+        if !ours.finished() {
+            self.marker(&place).await?;
+        } else if self.wanted.lease == Lease::Keep {
+            let mut numbers = ours.intended_nodes();
+            if self.manner.goal == Goal::All {
+                // `up` has made exactly the nodes that it was asked for.
+                numbers = (1..=self.wanted.nodes).collect();
+            }
+            numbers.extend(steps.iter().filter_map(Step::number));
+            marker::record_nodes(self.engine, &self.wanted.cluster, &ours, &numbers).await?;
         }
         self.check()?;
         Ok(Made { nodes: count, view })
@@ -402,11 +415,31 @@ impl<'a> Run<'a> {
                 // seeds.
                 let back = self.wanted.persist && ours.stored().0.contains(&names::node(*number));
                 let seeds = if back { Vec::new() } else { seeds(*number, place, steps, &ours) };
+                if !back && ours.intended_nodes().contains(number) {
+                    self.stop.race(self.await_free_name(*number, &ours)).await?;
+                }
                 self.make(*number, place, &seeds, back, &ours).await?;
                 partition::again(self.engine, &self.wanted.cluster, &[names::node(*number)]).await
             }
             Step::Network | Step::Marker => Ok(()),
         }
+    }
+
+    /// Waits until the cluster has noticed that the agent of a lost node is gone. Until then, it
+    /// would reject a new agent with that name.
+    async fn await_free_name(&self, number: u8, ours: &Listed) -> anyhow::Result<()> {
+        let nodes = ours.nodes();
+        let running = nodes.iter().find(|(_, node)| node.state == State::Running);
+        let Some((_, asked)) = running else { return Ok(()) };
+        let start = Instant::now();
+        while start.elapsed() < self.engine.step_limit() {
+            let states = deploy::host_states(self.engine, &asked.id).await;
+            if states.get(&names::node(number)).is_none_or(|state| state == "offline") {
+                break;
+            }
+            tokio::time::sleep(ASK_NAME_EVERY).await;
+        }
+        Ok(())
     }
 
     async fn make(
@@ -489,8 +522,8 @@ impl<'a> Run<'a> {
         Err(Exit::error(Exit::FAILED, text))
     }
 
-    async fn marker(&self) -> anyhow::Result<()> {
-        let (name, labels) = self.wanted.marker(&self.owner, lock::now());
+    async fn marker(&self, place: &Place) -> anyhow::Result<()> {
+        let (name, labels) = self.wanted.marker(place, &self.owner, lock::now());
         self.engine.create_volume(&name, &labels).await?;
         self.remember(Object::Volume(name));
         Ok(())
@@ -694,7 +727,7 @@ fn port_free(port: u16) -> bool {
 mod tests {
     use super::*;
     use crate::cluster::plan::objects::tests::{PLACE, owner, wanted};
-    use crate::engine::{Container, State};
+    use crate::engine::Container;
 
     #[test]
     fn slow_answers_make_queries_less_frequent() {

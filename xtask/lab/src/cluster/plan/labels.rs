@@ -20,6 +20,7 @@ pub(crate) const HOST: &str = "dev.quorate.host";
 /// - `switch`: the parent of a macvlan network, or the container that gives it a carrier.
 /// - `state`: a volume with a node's state.
 /// - `marker`: a volume that marks the cluster as fully created.
+/// - `choice`: a volume that records `--engine local`.
 /// - `cut`: a volume that records a blocked connection.
 /// - `wear`: a volume that records packet loss, a delay or a rate limit.
 pub(crate) const ROLE: &str = "dev.quorate.role";
@@ -44,9 +45,14 @@ pub(crate) const PORTS: &str = "dev.quorate.ports";
 /// the cluster as fully created.
 pub(crate) const NODES: &str = "dev.quorate.nodes";
 
+/// A label on the marker once nodes have been added or removed. It lists the nodes, with commas.
+pub(crate) const HOSTS: &str = "dev.quorate.hosts";
+/// The label that is `yes` on the marker if the cluster's network is cut off from others.
+pub(crate) const INTERNAL: &str = "dev.quorate.internal";
+
 /// A label on the cluster's network. It holds the addresses that a tutorial has chosen.
 pub(crate) const ADDRESSES: &str = "dev.quorate.addresses";
-/// Label of a state volume: the cluster's subnet at the time when the volume was created.
+/// Label of a state volume and of the marker: the cluster's subnet when the volume was created.
 pub(crate) const SUBNET: &str = "dev.quorate.subnet";
 /// A label on the cluster's network. It is `yes` if a node's state directory is kept when the node
 /// is removed.

@@ -88,7 +88,7 @@ mod tests {
         let labels = wanted.network(&PLACE, &owner(), made).labels;
         let network =
             Network { id: String::new(), name: "quorate-demo".to_owned(), labels, subnets: vec![] };
-        let (name, labels) = wanted.marker(&owner(), made);
+        let (name, labels) = wanted.marker(&PLACE, &owner(), made);
         let volumes = if finished { vec![Volume { name, labels }] } else { vec![] };
         Listed { networks: vec![network], volumes, ..Listed::default() }
     }

@@ -14,6 +14,8 @@ pub(crate) mod names;
 pub(crate) mod network_faults;
 pub(crate) mod objects;
 
+use std::collections::BTreeSet;
+
 use self::addresses::Place;
 use self::objects::Wanted;
 use crate::engine::{Container, Network, State, Volume};
@@ -123,7 +125,31 @@ impl Listed {
 
     /// Whether `up` finished creating the cluster. Call this only on the result of [`Listed::of`].
     pub fn finished(&self) -> bool {
-        self.volumes.iter().any(|v| labels::get(&v.labels, labels::ROLE) == "marker")
+        self.marker().is_some()
+    }
+
+    /// The volume that `up` creates last. Call this only on the result of [`Listed::of`].
+    pub(crate) fn marker(&self) -> Option<&Volume> {
+        self.volumes.iter().find(|volume| labels::get(&volume.labels, labels::ROLE) == "marker")
+    }
+
+    /// Whether the user has passed `--engine local`. Call this only on the result of
+    /// [`Listed::of`].
+    pub(crate) fn is_local_chosen(&self) -> bool {
+        self.volumes.iter().any(|volume| labels::get(&volume.labels, labels::ROLE) == "choice")
+    }
+
+    /// The numbers of the nodes that a user's cluster should have. A temporary cluster has none,
+    /// because its owner keeps track of them. Call this only on the result of [`Listed::of`].
+    pub(crate) fn intended_nodes(&self) -> BTreeSet<u8> {
+        let Some(marker) = self.marker() else { return BTreeSet::new() };
+        if labels::get(&marker.labels, labels::LEASE) != labels::Lease::Keep.as_str() {
+            return BTreeSet::new();
+        }
+        match marker.labels.get(labels::HOSTS) {
+            Some(hosts) => hosts.split(',').filter_map(names::number).collect(),
+            None => (1..=labels::get(&marker.labels, labels::NODES).parse().unwrap_or(0)).collect(),
+        }
     }
 }
 

@@ -75,6 +75,11 @@ pub(crate) fn marker(cluster: &str) -> String {
     format!("quorate-{cluster}-made")
 }
 
+/// Name of the volume that records `--engine local`.
+pub(crate) fn choice(cluster: &str) -> String {
+    format!("quorate-{cluster}.choice")
+}
+
 /// Name of the volume that keeps a node's state when the node is removed.
 pub(crate) fn state(cluster: &str, node: &str) -> String {
     format!("quorate-{cluster}-state-{node}")

@@ -239,10 +239,14 @@ impl Wanted {
     }
 
     /// The name and labels of the marker volume. This volume is created last, so its presence shows
-    /// that the cluster is complete.
-    pub(crate) fn marker(&self, owner: &Owner, now: u64) -> (String, Labels) {
-        let mut labels = self.labels("marker", owner, now);
-        labels.insert(labels::NODES.to_owned(), self.nodes.to_string());
+    /// that the cluster is complete. Its labels suffice to create the network again.
+    pub(crate) fn marker(&self, place: &Place, owner: &Owner, now: u64) -> (String, Labels) {
+        let mut labels = self.network(place, owner, now).labels;
+        labels.insert(labels::ROLE.to_owned(), "marker".to_owned());
+        labels.insert(labels::SUBNET.to_owned(), place.cidr());
+        if self.internal {
+            labels.insert(labels::INTERNAL.to_owned(), "yes".to_owned());
+        }
         (names::marker(&self.cluster), labels)
     }
 
@@ -429,7 +433,7 @@ pub(crate) mod tests {
         let network = wanted.network(&PLACE, &owner(), 5).labels;
         let state = wanted.state(1, &PLACE, &owner(), 5).1;
         let node = wanted.node(1, &PLACE, &[], &owner(), 5).labels;
-        let marker = wanted.marker(&owner(), 5).1;
+        let marker = wanted.marker(&PLACE, &owner(), 5).1;
         let needed = [
             labels::SCHEMA,
             labels::CLUSTER,

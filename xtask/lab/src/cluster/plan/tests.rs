@@ -8,7 +8,7 @@ use crate::engine::Labels;
 fn made(wanted: &Wanted) -> Listed {
     let network = wanted.network(&PLACE, &owner(), 0);
     let nodes = (1..=wanted.nodes).map(|n| wanted.node(n, &PLACE, &[], &owner(), 0));
-    let (name, labels) = wanted.marker(&owner(), 0);
+    let (name, labels) = wanted.marker(&PLACE, &owner(), 0);
     Listed {
         containers: nodes
             .map(|spec| Container {

@@ -9,7 +9,7 @@ use serde_json::json;
 use super::{View, look};
 use crate::cluster::args::{Global, Status};
 use crate::cluster::find;
-use crate::cluster::plan::{Listed, labels};
+use crate::cluster::plan::{Listed, labels, names};
 use crate::engine::{Engine, State};
 use crate::paths::Exit;
 use crate::project::NODE_IMAGE;
@@ -31,6 +31,7 @@ pub(crate) async fn status(
             true => look::nodes_alone(engine, cluster, &ours).await,
             false => look::view(engine, cluster, &ours).await,
         };
+        let view = view.with_lost_nodes(&ours);
         let text = match global.json {
             true => view.json().to_string(),
             false => human(&view),
@@ -55,6 +56,13 @@ pub(crate) async fn status(
 pub(super) fn human(view: &View) -> String {
     let mut lines = table(&view.table());
     lines.extend(view.nodes.iter().filter_map(super::Node::rejection));
+    for lost in view.nodes.iter().filter(|node| node.is_lost()) {
+        lines.push(format!(
+            "the container of {0} is gone; to replace it: cargo xtask cluster{1} node add {0}",
+            lost.node,
+            names::flag(&view.cluster)
+        ));
+    }
     if let Some(missing) = view.missing() {
         lines.push(format!("degraded: {missing}"));
     }

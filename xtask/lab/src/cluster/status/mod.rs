@@ -23,7 +23,7 @@ const SCHEMA: u32 = 1;
 pub struct Node {
     /// Host name.
     pub node: String,
-    /// The container's id.
+    /// The container's id. Empty if the container is gone.
     pub id: String,
     /// State of its container.
     pub state: State,
@@ -114,6 +114,31 @@ impl View {
             cuts: cuts::recorded(ours).into_iter().filter(|cut| cut.holds(now)).collect(),
             nodes,
         }
+    }
+
+    /// Adds the nodes that the cluster should have, but whose containers are gone.
+    pub(crate) fn with_lost_nodes(mut self, ours: &Listed) -> View {
+        for number in ours.intended_nodes() {
+            let name = names::node(number);
+            if self.nodes.iter().any(|node| node.node == name) {
+                continue;
+            }
+            let lost = Node {
+                node: name,
+                id: String::new(),
+                state: State::Other,
+                managed: false,
+                asked: false,
+                ended: None,
+                starved: false,
+                agent: Value::Null,
+            };
+            let row = self.nodes.partition_point(|node| names::number(&node.node) < Some(number));
+            self.nodes.insert(row, lost);
+            self.addresses.insert(row, ("-".to_owned(), "-".to_owned()));
+        }
+        self.voters = ours.voters().min(self.nodes.len());
+        self
     }
 
     /// Whether every node is healthy and the cluster has the intended number of voters.
@@ -329,6 +354,10 @@ impl Node {
         runs && (!self.managed || (settled && self.leader().is_some() && self.quorum()))
     }
 
+    fn is_lost(&self) -> bool {
+        self.id.is_empty()
+    }
+
     fn quorum(&self) -> bool {
         self.agent["cluster"]["quorum"] == true
     }
@@ -363,6 +392,7 @@ impl Node {
                     None => "exited".to_owned(),
                 };
             }
+            State::Other if self.is_lost() => return "gone".to_owned(),
             State::Other => return "changing".to_owned(),
             State::Running => {}
         }

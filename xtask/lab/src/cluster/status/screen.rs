@@ -46,7 +46,8 @@ fn write(text: &str) -> std::io::Result<()> {
 /// Fails if the cluster does not exist when the command starts, or if the terminal cannot be used.
 pub(crate) async fn watch(engine: &Engine, cluster: &str) -> anyhow::Result<ExitCode> {
     let read = async || {
-        let view = look::view(engine, cluster, &find::cluster(engine, cluster).await?).await;
+        let ours = find::cluster(engine, cluster).await?;
+        let view = look::view(engine, cluster, &ours).await.with_lost_nodes(&ours);
         anyhow::Ok((list::human(&view), view.healthy()))
     };
     let (mut text, mut is_healthy) = read().await?;

@@ -13,7 +13,7 @@ impl Local {
     /// Writes files below a folder of a node. Each file is replaced atomically.
     pub fn upload(&self, id: &str, folder: &str, entries: &[FileEntry]) -> Answer<()> {
         let node = self.node(id);
-        node.made()?;
+        let own_tmp = node.own_tmp()?;
         for entry in entries {
             let path = node.below(&format!("{folder}/{}", entry.path))?;
             let mode = Permissions::from_mode(entry.mode);
@@ -25,7 +25,10 @@ impl Local {
             let parent = path.parent().unwrap_or(Path::new("/"));
             fs::create_dir_all(parent)?;
             let mut file = tempfile::NamedTempFile::new_in(parent)?;
-            file.write_all(&entry.bytes)?;
+            match str::from_utf8(&entry.bytes) {
+                Ok(text) => file.write_all(own_tmp.redirect(text).as_bytes())?,
+                Err(_) => file.write_all(&entry.bytes)?,
+            }
             fs::set_permissions(file.path(), mode)?;
             file.persist(&path).map_err(|failure| failure.error)?;
         }
@@ -100,7 +103,7 @@ mod tests {
 
     #[test]
     fn a_path_of_the_node_stays_below_its_folder() {
-        let node = Node { folder: "/r/nodes/n".into(), images: "/r/images".into() };
+        let node = Node { folder: "/r/nodes/n".into(), root: "/r".into() };
         for (path, wanted) in [
             ("/srv/x", Some("/r/nodes/n/fs/srv/x")),
             ("//etc/./x", Some("/r/nodes/n/fs/etc/x")),

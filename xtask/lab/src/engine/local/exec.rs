@@ -29,6 +29,7 @@ impl Local {
         request: ExecRequest,
         input: &[u8],
     ) -> Answer<(i64, Vec<u8>)> {
+        let own_tmp = self.node(id).own_tmp()?;
         let mut command = self.node(id).command(&request)?;
         command.stdin(if input.is_empty() { Stdio::null() } else { Stdio::piped() });
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -52,7 +53,7 @@ impl Local {
         let (mut out, err, status, ()) =
             tokio::try_join!(all(out), all(err), child.wait(), writing)?;
         out.extend(err);
-        Ok((code(status), out))
+        Ok((code(status), own_tmp.restore(out)))
     }
 
     /// Starts a command in a running node, and yields its standard output while it runs.
@@ -66,9 +67,10 @@ impl Local {
         let pieces = stream::unfold(command.kill_on_drop(true).spawn()?, async |mut child| {
             let mut bytes = Vec::with_capacity(PIECE);
             let count = child.stdout.as_mut()?.read_buf(&mut bytes).await.ok()?;
-            (count > 0).then_some((Ok(bytes), child))
+            (count > 0).then_some((bytes, child))
         });
-        Ok(pieces.boxed())
+        let own_tmp = self.node(id).own_tmp()?;
+        Ok(pieces.map(move |bytes| Ok(own_tmp.restore(bytes))).boxed())
     }
 
     /// Runs a command in a running node, and returns its exit code. The command uses this process's
@@ -83,8 +85,9 @@ impl Node {
         let made = self.made()?;
         self.needs(&[State::Running])?;
         let programs = self.programs(&made);
-        let words: Vec<String> =
-            request.argv.iter().map(|word| self.mapped(word, &programs)).collect();
+        let own_tmp = self.own_tmp()?;
+        let mapped = |word: &String| self.mapped(&own_tmp.redirect(word), &programs);
+        let words: Vec<String> = request.argv.iter().map(mapped).collect();
         let Some((program, arguments)) = words.split_first() else {
             return Err(EngineError::other("no command was given"));
         };

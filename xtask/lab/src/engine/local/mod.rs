@@ -4,9 +4,10 @@
 //! objects have the same names and labels as in Docker or Podman. The toolkit's commands therefore
 //! work the same way with and without containers. Each node has a folder as its disk. The agent's
 //! state and configuration directories are redirected into that folder. The path `/usr/bin/quorate`
-//! is also redirected, to the image's copy of the agent. Any other absolute path in a command
-//! refers to this machine's real file system. Nodes have no network of their own, so network faults
-//! are not possible. Memory and processor time cannot be limited.
+//! is also redirected, to the image's copy of the agent, and so are the paths of two examples; see
+//! `own_tmp`. Any other absolute path in a command refers to this machine's real file system. Nodes
+//! have no network of their own, so network faults are not possible. Memory and processor time
+//! cannot be limited.
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;
@@ -14,6 +15,7 @@ use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 use std::{fs, io};
 
+use nix::unistd::{User, geteuid};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -21,24 +23,24 @@ use super::{
     About, Answer, Container, ContainerSpec, EngineError, Image, Labels, Machine, Network,
     NetworkSpec, Trouble, Volume,
 };
-use crate::paths::Exit;
+use crate::paths::{Exit, own_directory};
 use crate::project;
 
 mod disk;
 mod exec;
 mod logs;
+mod own_tmp;
 mod power;
 mod process;
 mod supervise;
 
+use own_tmp::OwnTmp;
 pub use supervise::supervise;
 
 /// The environment variable that overrides the folder of all local clusters. Tests use it.
 const ROOT: &str = "QUORATE_LOCAL";
 /// The port of each agent's etcd. It must be free on each node's address.
 const ETCD_PORT: u16 = 2379;
-/// Maximum length of a socket's path, without the final zero byte. The kernel sets this limit.
-const LONGEST_SOCKET: usize = 107;
 /// If a command contains one of these paths, the path is redirected into the node's folder.
 const MAPPED: [&str; 2] = [project::STATE, project::CONFIGURATION];
 
@@ -95,12 +97,17 @@ impl Local {
                         Start a container engine instead.";
             return Err(Exit::error(Exit::MISSING, text));
         }
-        let home =
-            |name: &str, below: &str| Some(PathBuf::from(std::env::var_os(name)?).join(below));
-        let root = (home(ROOT, ""))
-            .or_else(|| home("XDG_STATE_HOME", "quorate-lab"))
-            .or_else(|| home("HOME", ".local/state/quorate-lab"))
-            .unwrap_or_else(|| std::env::temp_dir().join("quorate-lab"));
+        let user = geteuid();
+        let home = own_directory("HOME").or_else(|| {
+            let account = User::from_uid(user).ok().flatten();
+            account.map(|account| account.dir).filter(|home| home.is_dir())
+        });
+        let state = own_directory("XDG_STATE_HOME").or(home.map(|home| home.join(".local/state")));
+        let root = match (std::env::var_os(ROOT), state) {
+            (Some(root), _) => PathBuf::from(root),
+            (None, Some(state)) => state.join("quorate-lab"),
+            (None, None) => std::env::temp_dir().join(format!("quorate-lab-{user}")),
+        };
         Ok(Local { root })
     }
 
@@ -207,17 +214,10 @@ impl Local {
     /// Creates a node's folder. Does not start the node.
     pub(crate) fn create_container(&self, spec: &ContainerSpec) -> Answer<String> {
         let node = self.node(&spec.name);
-        let socket = node.disk().join(project::from_root(project::SOCKET));
-        if socket.as_os_str().len() > LONGEST_SOCKET {
-            return Err(EngineError::other(format!(
-                "{} is too long for the path of a socket; set {ROOT} to a directory with a shorter \
-                 path",
-                socket.display()
-            )));
-        }
         fs::create_dir_all(self.root.join("nodes"))?;
         fs::create_dir(&node.folder)?;
         node.furnish()?;
+        fs::create_dir_all(OwnTmp::new(&self.root, &spec.network).path)?;
         if let Some((volume, folder)) = &spec.state {
             node.keep(&self.kept(volume), folder)?;
         }
@@ -236,8 +236,16 @@ impl Local {
         gone(fs::remove_dir_all(&node.folder))
     }
 
-    /// Releases a reserved loopback subnet.
+    /// The text of a file as the nodes in this network store it.
+    pub(crate) fn as_stored(&self, network: &str, text: &str) -> String {
+        OwnTmp::new(&self.root, network).redirect(text).into_owned()
+    }
+
+    /// Releases a reserved loopback subnet, and removes what the examples have written.
     pub(crate) fn remove_network(&self, id: &str) -> Answer<()> {
+        if let Some(spec) = read::<NetworkSpec>(&self.file("networks", id))? {
+            gone(fs::remove_dir_all(OwnTmp::new(&self.root, &spec.name).path))?;
+        }
         gone(fs::remove_file(self.file("networks", id)))
     }
 
@@ -330,14 +338,15 @@ impl Local {
     }
 
     fn node(&self, id: &str) -> Node {
-        Node { folder: self.root.join("nodes").join(id), images: self.root.join("images") }
+        Node { folder: self.root.join("nodes").join(id), root: self.root.clone() }
     }
 }
 
 /// Gives access to the files of one node. The node runs as a plain process.
 struct Node {
     folder: PathBuf,
-    images: PathBuf,
+    /// The folder of all local clusters.
+    root: PathBuf,
 }
 
 impl Node {
@@ -360,7 +369,12 @@ impl Node {
 
     /// The folder with the programs that the node runs.
     fn programs(&self, made: &Made) -> PathBuf {
-        self.images.join(made.spec.image.rsplit([':', '/']).next().unwrap_or_default())
+        let key = made.spec.image.rsplit([':', '/']).next().unwrap_or_default();
+        self.root.join("images").join(key)
+    }
+
+    fn own_tmp(&self) -> Answer<OwnTmp> {
+        Ok(OwnTmp::new(&self.root, &self.made()?.spec.network))
     }
 
     /// Rewrites the paths in a command argument, so that they point to the node's files on this
@@ -384,11 +398,15 @@ impl Node {
         let programs = self.programs(made);
         let path = std::env::var("PATH").unwrap_or_else(|_| "/usr/bin:/bin".to_owned());
         let state = self.disk().join(project::from_root(project::STATE));
+        // Another program may have 8080 on all addresses. A node's client port is not published
+        // here, but `up` has chosen a free one.
+        let port = made.spec.publish.map(|(_, port)| port.to_string());
         [
             ("PATH", format!("{}:{path}", programs.display())),
             ("HOSTNAME", made.spec.host.clone()),
             // The fact `ip` is this machine's address, which all nodes share.
             ("NODE_ADDRESS", made.spec.address.clone()),
+            ("NODE_PORT", port.unwrap_or_default()),
             ("QUORATE_HOSTNAME", made.spec.host.clone()),
             ("QUORATE_PREFIX", state.display().to_string()),
             (process::MARK, self.folder.display().to_string()),

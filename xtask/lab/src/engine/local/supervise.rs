@@ -36,8 +36,7 @@ const LAST_WORDS: Duration = Duration::from_millis(200);
 pub fn supervise(folder: PathBuf) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let local = Local::new()?;
-    let images = local.root.join("images");
-    runtime.block_on(run(Node { folder, images }))?;
+    runtime.block_on(run(Node { folder, root: local.root }))?;
     Ok(ExitCode::SUCCESS)
 }
 
