@@ -65,7 +65,7 @@ impl Cluster for Fake {
             std::thread::sleep(timeout);
             output.timed_out = true;
         }
-        let path = script.strip_prefix("sha256sum '").and_then(|rest| rest.strip_suffix('\''));
+        let path = script.strip_prefix("sha256sum ").map(|word| word.trim_matches('\''));
         if let (Some(path), true) = (path, output.lines.is_empty()) {
             let (noted, begin) = (self.noted.lock(), format!("{node}: {path} = "));
             let noted = noted.expect("not poisoned");
