@@ -86,10 +86,8 @@ enum Verb {
     /// Propose the comments that make an existing Markdown file testable
     Draft(draft::Args),
     /// Run the chapters or Markdown files on new nodes, and compare their output with the text
-    #[command(alias = "verify")]
     Check(Selection),
     /// Run the chapters, show how their output has changed, and record it if you confirm
-    #[command(alias = "bless")]
     Accept {
         #[command(flatten)]
         selection: Selection,
@@ -102,7 +100,7 @@ enum Verb {
     Serve {
         #[command(flatten)]
         serve: Serving,
-        /// Do the same as `write`
+        /// Do the same as `write`. `cargo xtask book serve` passes this flag on
         #[arg(long, hide = true)]
         live: bool,
     },
