@@ -26,7 +26,6 @@ pub(crate) struct Settings {
 
 /// Reads the text of `book.toml`, which messages call `file`. A book without it has an empty text.
 pub(crate) fn parse(text: &str, file: &str) -> Result<Settings, Vec<Problem>> {
-    let text = text.trim_start_matches('\u{feff}');
     let at = |offset: usize| At {
         file: Arc::from(file),
         line: text.bytes().take(offset).filter(|byte| *byte == b'\n').count() + 1,
@@ -68,7 +67,7 @@ mod tests {
 
     #[test]
     fn keys_of_mdbook_are_no_defaults() {
-        let text = "\u{feff}[book]\r\nsrc = 'docs'\r\n[preprocessor.quorate]\r\ncommand = 'x'\r\n\
+        let text = "[book]\r\nsrc = 'docs'\r\n[preprocessor.quorate]\r\ncommand = 'x'\r\n\
                     language = 2\r\nroot = '..'\r\n";
         let settings = parse(text, "book.toml").unwrap();
         assert_eq!((settings.src.as_str(), settings.root.as_deref()), ("docs", Some("..")));

@@ -32,7 +32,7 @@ impl Source {
     /// One file, without its includes.
     pub(crate) fn of(path: &str, text: &str) -> Source {
         let file: Arc<str> = Arc::from(path);
-        let lines = Vec::from_iter(text.trim_start_matches('\u{feff}').lines().map(str::to_owned));
+        let lines = Vec::from_iter(text.lines().map(str::to_owned));
         let origins = (1..=lines.len()).map(|line| At { file: file.clone(), line }).collect();
         Source { lines, origins, plain: BTreeMap::new() }
     }

@@ -12,7 +12,6 @@ use super::{Project, examples, inputs, records};
 use crate::document::marks::Sort;
 use crate::document::settings::Settings;
 use crate::document::{self, Chapter, Language, Making, Problem, Source, problem, source};
-use crate::record;
 use lab::project::CHAPTER_HEADER;
 use lab::surroundings;
 
@@ -68,13 +67,12 @@ fn loose_pages(project: &Project, files: &[PageFile]) -> (Vec<Page>, Vec<Problem
                 .limit
                 .read(&project.root.join(path))
                 .map_err(|error| one(format!("cannot read the page: {error}")))?;
-            // This finds the header in UTF-16 too.
-            let text = String::from_utf8_lossy(&bytes).replace(['\0', '\u{fffd}'], "");
-            let text = str::from_utf8(&bytes).unwrap_or(&text);
-            let chapter = document::marks::read(path, text, &|earlier| project.read(earlier))?;
+            // A file in another encoding is a mistake only if it has a header.
+            let (text, _, is_malformed) = encoding_rs::UTF_8.decode(&bytes);
+            let chapter = document::marks::read(path, &text, &|earlier| project.read(earlier))?;
             match chapter.header.making {
                 Making::Nothing if *is_named => Err(one(document::marks::NO_HEADER.into())),
-                Making::Fresh if !record::is_text(&bytes) => {
+                Making::Fresh if is_malformed || text.contains('\0') => {
                     Err(one("the page is not in UTF-8; save it in that encoding".into()))
                 }
                 _ => Ok(chapter),
@@ -96,7 +94,7 @@ fn listed_pages(project: &Project) -> anyhow::Result<(Vec<Page>, Vec<Problem>)> 
     let summary = project.read(&listing).with_context(|| format!("cannot read {listing}"))?;
     let mut pages = Vec::new();
     let mut problems = Vec::new();
-    for path in linked(summary.trim_start_matches('\u{feff}')) {
+    for path in linked(&summary) {
         match load(project, &project.page_path(&path), &path) {
             Ok(chapter) => pages.push(Page { path, chapter }),
             Err(more) => problems.extend(more),
@@ -136,10 +134,8 @@ pub(crate) fn unlisted(project: &Project, pages: &[Page]) -> anyhow::Result<Vec<
     }
     let used: Vec<_> = used.iter().filter_map(|file| fs::canonicalize(file).ok()).collect();
     let is_unlisted = |file: &PathBuf| {
-        let has_header = |text: String| {
-            text.trim_start_matches('\u{feff}').starts_with(CHAPTER_HEADER)
-                && !is_page(project, &text)
-        };
+        let has_header =
+            |text: String| text.starts_with(CHAPTER_HEADER) && !is_page(project, &text);
         file.extension().is_some_and(|extension| extension == "md")
             && fs::canonicalize(file).is_ok_and(|file| !used.contains(&file))
             && project.limit.read_text(file).is_ok_and(has_header)

@@ -1,7 +1,6 @@
 //! Asks git about the checkout of a project.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -12,39 +11,15 @@ pub(crate) fn checkout(project: &Project) -> Option<&Path> {
     project.root.ancestors().find(|folder| folder.join(".git").exists())
 }
 
-/// The commit that is checked out. Building a book works without the program git, unless the
-/// repository keeps its references in the format reftable.
+/// The commit that is checked out.
 pub(crate) fn commit(project: &Project) -> Option<String> {
-    let root = checkout(project)?;
-    let is_id = |text: &String| text.chars().all(|c| c.is_ascii_hexdigit());
-    commit_in_files(root)
-        .filter(is_id)
-        .or_else(|| answer(root, &["rev-parse", "--verify", "--quiet", "HEAD"]))
+    answer(checkout(project)?, &["rev-parse", "--verify", "--quiet", "HEAD"])
 }
 
 /// What git prints in this directory, if it succeeds.
 pub fn answer(directory: &Path, arguments: &[&str]) -> Option<String> {
     let output = command().args(arguments).current_dir(directory).output().ok()?;
     output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
-}
-
-fn commit_in_files(root: &Path) -> Option<String> {
-    let mut folder = root.join(".git");
-    if let Ok(link) = fs::read_to_string(&folder) {
-        folder = root.join(link.strip_prefix("gitdir:")?.trim());
-    }
-    let head = fs::read_to_string(folder.join("HEAD")).ok()?;
-    let Some(name) = head.trim().strip_prefix("ref: ") else { return Some(head.trim().to_owned()) };
-    let common = fs::read_to_string(folder.join("commondir")).ok();
-    let shared = common.map_or_else(|| folder.clone(), |path| folder.join(path.trim()));
-    let loose =
-        [&folder, &shared].into_iter().find_map(|at| fs::read_to_string(at.join(name)).ok());
-    if let Some(commit) = loose {
-        return Some(commit.trim().to_owned());
-    }
-    let packed = fs::read_to_string(shared.join("packed-refs")).ok()?;
-    let found = packed.lines().find_map(|line| line.strip_suffix(name)?.strip_suffix(' '));
-    found.map(str::to_owned)
 }
 
 fn command() -> Command {
@@ -95,6 +70,7 @@ pub(crate) fn has_local_changes(project: &Project, file: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
 
     use super::*;
 
@@ -116,20 +92,6 @@ mod tests {
         fs::create_dir(parent.path().join("examples")).expect("a folder");
         fs::write(parent.path().join("examples/new"), "").expect("a file");
         assert_eq!(changed(&project, "examples"), Some(true));
-    }
-
-    #[test]
-    fn commit_is_found_without_files_for_references() {
-        let parent = tempfile::tempdir().unwrap();
-        // A reference to another one stands in for reftable, which older versions of git lack.
-        let script = "git init -q -b main; mkdir -p book/src; : >book/src/SUMMARY.md; git add .
-            git -c user.name=a -c user.email=a@b.test commit -qm a
-            git symbolic-ref refs/heads/other refs/heads/main
-            git symbolic-ref HEAD refs/heads/other";
-        let made = Command::new("sh").args(["-ec", script]).current_dir(&parent).status();
-        assert!(made.unwrap().success());
-        let project = Project::at(&parent.path().join("book")).unwrap();
-        assert_eq!(commit(&project), answer(parent.path(), &["rev-parse", "main"]));
     }
 
     #[test]

@@ -37,9 +37,15 @@ impl Limit {
         fs::read(full)
     }
 
-    /// Like [`Self::read`], for text.
+    /// Like [`Self::read`], for text. A byte order mark selects the encoding, and is dropped.
     pub(crate) fn read_text(&self, path: &Path) -> io::Result<String> {
-        String::from_utf8(self.read(path)?).map_err(io::Error::other)
+        let bytes = self.read(path)?;
+        let (text, _, is_malformed) = encoding_rs::UTF_8.decode(&bytes);
+        if is_malformed {
+            let text = "the file is not in UTF-8; save it in that encoding";
+            return Err(io::Error::new(io::ErrorKind::InvalidData, text));
+        }
+        Ok(text.into_owned())
     }
 
     /// Replaces a file in one step, and keeps its mode.

@@ -76,8 +76,7 @@ impl Overrides {
 
 /// A text as one word of a command for the user, with quotes only if it needs them.
 pub(crate) fn as_word(text: &str) -> String {
-    let is_plain = |c: char| c.is_alphanumeric() || "/._-+@".contains(c);
-    if text.chars().all(is_plain) { text.to_owned() } else { lab::quoted(text) }
+    shlex::try_quote(text).unwrap_or_default().into_owned()
 }
 
 fn assignment(text: &str) -> Result<String, &'static str> {
@@ -292,7 +291,12 @@ impl Project {
         if self.read(path).is_ok_and(|old| old == text) {
             return Ok(());
         }
-        let written = self.limit.write(&self.root.join(path), text.as_bytes());
+
+        // Some editors need the byte order mark that the file had.
+        let file = self.root.join(path);
+        let old = self.limit.read(&file).unwrap_or_default();
+        let mark = if encoding_rs::Encoding::for_bom(&old).is_some() { "\u{feff}" } else { "" };
+        let written = self.limit.write(&file, [mark, text].concat().as_bytes());
         written.with_context(|| format!("cannot write {path}"))
     }
 }
@@ -300,6 +304,22 @@ impl Project {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn byte_order_mark_is_no_text_but_stays_in_its_file() {
+        let parent = tempfile::tempdir().unwrap();
+        let summary = parent.path().join("book/src/SUMMARY.md");
+        std::fs::create_dir_all(parent.path().join("book/src")).unwrap();
+        for bytes in [&b"\xef\xbb\xbfa"[..], b"\xff\xfea\0"] {
+            std::fs::write(&summary, bytes).unwrap();
+            let project = Project::at(&parent.path().join("book")).unwrap();
+            let path = project.page_path("SUMMARY.md");
+            assert_eq!(project.read(&path).unwrap(), "a");
+
+            project.write(&path, "b").unwrap();
+            assert_eq!(std::fs::read_to_string(&summary).unwrap(), "\u{feff}b");
+        }
+    }
 
     #[test]
     fn suggested_accept_has_the_rights_of_this_run() {

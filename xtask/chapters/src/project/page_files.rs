@@ -85,7 +85,8 @@ fn entries(directory: &Path) -> std::io::Result<BTreeSet<PathBuf>> {
 }
 
 fn text_of(file: &Path) -> String {
-    if file.is_file() { fs::read_to_string(file).unwrap_or_default() } else { String::new() }
+    let bytes = if file.is_file() { fs::read(file).unwrap_or_default() } else { Vec::new() };
+    encoding_rs::UTF_8.decode(&bytes).0.into_owned()
 }
 
 /// Whether this is a chapter of a book, or a directory with chapters but no pages. An mdBook that

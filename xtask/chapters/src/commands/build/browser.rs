@@ -13,8 +13,7 @@ use serde_json::Value;
 use url::Url;
 
 use super::devtools::{Tab, View, program, said};
-use super::progress::Progress;
-use super::shown;
+use super::{progress, shown};
 use crate::document::{Action, Made};
 use crate::project::{Page, Project, documents, inputs, records};
 use crate::record::BlockRecord;
@@ -66,7 +65,7 @@ pub(crate) fn check(
     if let Some(folder) = pictures {
         std::fs::create_dir_all(folder)?;
     }
-    let progress = Progress::begin("opening the pages in Chromium", pages.len());
+    let progress = progress("browser", pages.len());
     for page in &pages {
         progress.step();
         let name = page.html();

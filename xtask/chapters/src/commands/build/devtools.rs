@@ -202,11 +202,7 @@ impl Drop for Tab {
 
 /// Finds the browser.
 pub fn program() -> anyhow::Result<PathBuf> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let found = PROGRAMS
-        .iter()
-        .flat_map(|name| std::env::split_paths(&path).map(move |folder| folder.join(name)))
-        .find(|file| file.is_file());
+    let found = PROGRAMS.iter().find_map(|name| which::which(name).ok());
     found.ok_or_else(|| {
         Exit::error(Exit::MISSING, "Chromium is not in PATH; on Debian, run: apt install chromium")
     })

@@ -3,7 +3,6 @@
 mod browser;
 pub mod devtools;
 pub mod links;
-mod progress;
 mod shown;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,13 +12,13 @@ use std::process::ExitCode;
 
 use anyhow::Context as _;
 
-use self::progress::Progress;
 use super::{report, select};
 use crate::project::limit::{self, Limit};
 use crate::project::{Project, checked, documents, git, inputs, provenance, records};
 use crate::render::repository::MANUAL;
 use crate::render::{self, Texts};
 use lab::paths::Exit;
+use lab::ui::{Phase, Ui};
 
 /// The file among the pages that lists the files of the last build.
 const BUILT: &str = ".built-files";
@@ -79,7 +78,7 @@ pub fn run(project: &Project, args: &Build, mdbook: MdBook) -> anyhow::Result<Ex
         return Err(Exit::error(Exit::FAILED, project.hint(&why)));
     }
     let out = output(project, args)?;
-    let progress = Progress::begin("building the pages from the records", 0);
+    let progress = progress("build", 0);
     // mdBook empties its directory, and would delete the user's files in `out`.
     let staging = tempfile::tempdir()?;
     let pages = staging.path();
@@ -197,7 +196,7 @@ fn replaceable(out: &Path) -> bool {
 fn unlike_record(project: &Project, out: &Path) -> anyhow::Result<Vec<String>> {
     let mut wrong = Vec::new();
     let pages = documents::all(project)?;
-    let progress = Progress::begin("comparing the pages with the records", pages.len());
+    let progress = progress("compare", pages.len());
     for page in pages {
         progress.step();
         let name = page.html();
@@ -253,7 +252,7 @@ fn unlike(one: &Path, other: &Path) -> anyhow::Result<Vec<String>> {
 /// Checks that a plain `mdbook build` gives the same pages, and reports the files that differ. The
 /// plain build uses the preprocessor command from book.toml.
 fn plain(project: &Project, out: &Path, mdbook: MdBook) -> anyhow::Result<Vec<String>> {
-    let _progress = Progress::begin("building the pages with plain mdbook", 0);
+    let _progress = progress("plain", 0);
     let folder = tempfile::tempdir()?;
     mdbook(project, None, folder.path())?;
     let (ours, unlike) = (files(out)?.len(), unlike(folder.path(), out)?);
@@ -263,6 +262,11 @@ fn plain(project: &Project, out: &Path, mdbook: MdBook) -> anyhow::Result<Vec<St
     );
     let message = |name: String| format!("{name}: differs from the output of plain mdbook");
     Ok(unlike.into_iter().map(message).collect())
+}
+
+/// Shows a bar for so many pages on a terminal, or a spinner for 0, until it is dropped.
+fn progress(about: &str, pages: usize) -> Phase {
+    Ui::new(false, false).phase(about, pages as u64)
 }
 
 #[cfg(test)]

@@ -79,8 +79,9 @@ pub(super) fn entry(project: &Project, trial: &Trial) -> Option<PageEntry> {
             .map_or_else(String::new, |line| comments::margin_for(&chapter.source.lines, line)),
     };
     let file = chapter.source.at(0).file.to_string();
+    let bytes = project.limit().read(&project.root().join(&file)).unwrap_or_default();
     Some(PageEntry {
-        sha256: document::sum(project.read(&file).unwrap_or_default().as_bytes()),
+        sha256: document::sum(&bytes),
         file,
         passed: record.has_passed,
         nodes: chapter.header.names.clone(),

@@ -212,8 +212,7 @@ impl Draft<'_> {
     }
 
     fn applied(&self, text: &str, site: &Site) -> String {
-        let (mark, text) = text.split_at(text.len() - text.trim_start_matches('\u{feff}').len());
-        format!("{mark}{}", edit::apply(text, &Vec::from_iter(&self.edits(site))))
+        edit::apply(text, &Vec::from_iter(&self.edits(site)))
     }
 
     fn edits(&self, site: &Site) -> Vec<Edit> {

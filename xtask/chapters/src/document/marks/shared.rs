@@ -57,7 +57,6 @@ impl Shared {
     }
 
     fn parse(&mut self, path: &str, text: &str) -> Result<toml::Table, Vec<Problem>> {
-        let text = text.trim_start_matches('\u{feff}');
         let at = |offset: usize| {
             let breaks = text.bytes().take(offset).filter(|byte| *byte == b'\n');
             At { file: path.into(), line: breaks.count() + 1 }
