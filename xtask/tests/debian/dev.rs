@@ -248,7 +248,8 @@ fn add_a_balancer(dev: &Dev) {
 
     let configuration = "roles/balancer/haproxy.cfg";
     dev.edit(configuration, "roundrobin", "roundrobbin");
-    dev.reports("failed", "its last output:\\n  ");
+    dev.reports("failed", "its last output: ");
+    assert_has(&dev.newest_text(), &["\n  "]);
     dev.edit(configuration, "roundrobbin", "roundrobin");
     dev.reports("running", "lb1, web1, web2, web3");
 }
@@ -348,6 +349,38 @@ while (accept($c, $s)) {
     exit;
 }
 "#;
+
+// tier: long
+#[test]
+#[ignore = "needs a container engine"]
+fn engine_dev_retries_after_a_save_and_a_click() {
+    let mut dev = Dev::new();
+    fs::remove_dir_all(dev.path("roles")).unwrap();
+    let site = "language: 3
+graph: g
+groups: {web: [web1]}
+resources:
+  file: [{name: /tmp/other, content: old}]
+  exec:
+  - {name: first, cmd: test -e /tmp/first, meta: {retry: 0}}
+  - {name: second, cmd: test -e /tmp/second, meta: {retry: 0}, after: 'exec[first]'}
+";
+    dev.save("site.yaml", site);
+    dev.start(&mut Command::new(XTASK));
+    dev.reports("failed", "Deploy 1 has a problem");
+
+    dev.edit("site.yaml", "old", "new");
+    dev.reports("failed", "Deploy 2 has not fixed an earlier problem");
+    assert!(dev.lines().iter().all(|line| line["title"] != "Deploy 2 has a problem on web1"));
+
+    dev.passes("touch /tmp/first");
+    dev.edit("site.yaml", "new", "new");
+    dev.reports("failed", "exec[second] failed");
+
+    dev.passes("touch /tmp/second");
+    dev.click("retry", "web1");
+    dev.reports("running", "Deploy 2 runs");
+}
 
 // tier: long
 #[test]

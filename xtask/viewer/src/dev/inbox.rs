@@ -1,6 +1,7 @@
 //! The news for the main thread. Only the latest of each kind is kept, so nothing piles up.
 
 use std::collections::BTreeSet;
+use std::ffi::OsString;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 
 use super::report::{Status, Statuses};
@@ -22,13 +23,25 @@ struct Content {
 pub(super) struct News {
     /// Whether a file has changed, and not only a status.
     pub(super) is_saved: bool,
+    /// The names of the changed files, without their directories.
+    pub(super) saved_names: BTreeSet<OsString>,
+    /// The hosts whose failed resources the user wants to run again.
+    pub(super) retries: BTreeSet<String>,
     /// The hosts that the user wants to start from nothing.
     pub(super) rebuilds: BTreeSet<String>,
 }
 
 impl Inbox {
-    pub(super) fn note_save(&self) {
-        self.update(|content| content.unread.get_or_insert_default().is_saved = true);
+    pub(super) fn note_save(&self, names: BTreeSet<OsString>) {
+        self.update(|content| {
+            let news = content.unread.get_or_insert_default();
+            news.is_saved = true;
+            news.saved_names.extend(names);
+        });
+    }
+
+    pub(super) fn note_retry(&self, host: String) {
+        self.update(|content| _ = content.unread.get_or_insert_default().retries.insert(host));
     }
 
     pub(super) fn note_rebuild(&self, host: String) {

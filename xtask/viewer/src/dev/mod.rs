@@ -4,9 +4,9 @@
 //! their news in the `inbox`. The main thread takes it from there, so saves during slow work become
 //! one. It has the agent's program check and pack the `site`, and stores the deploy with one
 //! command in a node. It never waits for the hosts to apply a deploy, so the next save can fix one
-//! that hangs. `report` decides what the statuses mean, `leftovers` finds what earlier saves have
-//! left on a host, and `screen` shows both in the terminal and the picture. `ports` works on its
-//! own.
+//! that hangs. `report` decides what the statuses mean, `retries` which failures are older than
+//! the last save, and `leftovers` what earlier saves have left on a host. `screen` shows the result
+//! in the terminal and the picture. `ports` works on its own.
 
 mod cluster;
 mod inbox;
@@ -14,10 +14,12 @@ mod leftovers;
 mod node;
 mod ports;
 mod report;
+mod retries;
 mod saves;
 mod screen;
 mod site;
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -43,8 +45,9 @@ const CLUSTER_PREFIX: &str = "dev-";
   cargo xtask dev ~/site --allow-systemd --host web1,role=web --host db1
 
 Each host becomes a container with Debian 13. By default, the hosts are those that the site names. \
-If you save a mistake, the last good version keeps running. If you remove a host from the site, \
-its node is removed too. The button Rebuild in the picture replaces a node with a fresh one. The \
+If you save a mistake, the last good version keeps running. Each save retries the resources that \
+have failed, even if it changes nothing. If you remove a host from the site, its node is removed \
+too. The button Rebuild in the picture replaces a node with a fresh one. The \
 TCP ports of the nodes are forwarded to 127.0.0.1, where every user of this machine can reach \
 them. Ctrl-C removes the nodes.")]
 pub struct OwnArgs {
@@ -155,9 +158,14 @@ pub fn run(args: &Args, allows_systemd: bool, net_admin: bool) -> anyhow::Result
         for host in &news.rebuilds {
             session.cluster.mark_for_rebuild(host);
         }
+        let mut retries = news.retries;
         if news.is_saved || !news.rebuilds.is_empty() {
             session.take_save(Site::read(&agent, args)?);
+            if session.stored.as_ref().is_some_and(|site| site.has_any_file(&news.saved_names)) {
+                retries.extend(inbox.statuses().into_keys());
+            }
         }
+        session.retry(&retries, &inbox);
     }
 }
 
@@ -199,13 +207,36 @@ impl Session {
         self.newest = Newest::Rejected;
     }
 
+    /// Runs the failed resources of these hosts again. A new deploy does that by itself.
+    fn retry(&mut self, hosts: &BTreeSet<String>, inbox: &Inbox) {
+        let Some(deploy) = &mut self.deployed else { return };
+        if hosts.is_empty() || matches!(self.newest, Newest::Waiting { .. }) {
+            return;
+        }
+
+        let mut failing = Vec::new();
+        for (host, status) in inbox.statuses() {
+            let Some(status) = status.filter(|_| hosts.contains(&host)) else { continue };
+            deploy.retries.request(&host, &status.agent);
+            if deploy.retries.is_due(&host) {
+                failing.push(host);
+            }
+        }
+        if !failing.is_empty() && matches!(self.newest, Newest::Deployed) {
+            self.screen.begin(&format!("Retrying on {}", failing.join(", ")));
+        }
+    }
+
     fn advance(&mut self, inbox: &Inbox) {
-        self.deploy_if_due(report::connected(&inbox.statuses()));
+        let before = inbox.statuses();
+        self.deploy_if_due(report::connected(&before));
 
         let Some(deploy) = &mut self.deployed else { return };
+        // Quick hosts may run a new deploy by now, so the earlier statuses count too.
+        deploy.note_earlier_failures(&before);
         let mut statuses = inbox.statuses();
-        deploy.steady_errors(&mut statuses);
         self.cluster.catch_up(deploy, &statuses, &self.screen);
+        deploy.steady_errors(&mut statuses);
         if matches!(self.newest, Newest::Deployed) {
             self.screen.show(Report::of_deploy(deploy, &statuses));
         }

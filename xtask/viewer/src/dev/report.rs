@@ -9,6 +9,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::leftovers::{self, Traces};
+use super::retries::Retries;
 
 /// Starts the further lines of an error.
 const INDENT: &str = "  ";
@@ -19,7 +20,7 @@ pub(super) type Statuses = BTreeMap<String, Option<Status>>;
 /// What is known about one host.
 #[derive(Clone)]
 pub(super) struct Status {
-    agent: status::Status,
+    pub(super) agent: status::Status,
     verdict: HostVerdict,
     /// The resources that have left the site, but not the host.
     left_behind: BTreeSet<String>,
@@ -36,7 +37,7 @@ impl Status {
         self.agent.store.state == StoreState::Live
     }
 
-    fn runs(&self, id: u64) -> bool {
+    pub(super) fn runs(&self, id: u64) -> bool {
         self.agent.deploy.as_ref().is_some_and(|deploy| deploy.id >= Some(id))
     }
 
@@ -109,6 +110,7 @@ pub(super) struct Deploy {
     pub(super) notes: Vec<String>,
     /// Whether a host had to be told to run its undos.
     pub(super) had_held_undos: bool,
+    pub(super) retries: Retries,
     /// The failing resources, by host and ID.
     failures: BTreeMap<(String, String), ResourceFailure>,
 }
@@ -126,7 +128,17 @@ impl Deploy {
         Deploy { id, notes, ..Deploy::default() }
     }
 
-    /// Makes retries invisible. A resource keeps its first error until it succeeds, because each
+    /// A host that has yet to apply this deploy shows the failures that the save may have fixed.
+    pub(super) fn note_earlier_failures(&mut self, statuses: &Statuses) {
+        for (host, status) in statuses {
+            if let Some(status) = status.as_ref().filter(|status| !status.runs(self.id)) {
+                self.retries.note_earlier_failures(host, &status.agent);
+            }
+        }
+    }
+
+    /// Hides the failures whose retry has no result yet, and makes the agent's own
+    /// retries invisible. A resource keeps its first error until it succeeds, because each
     /// run may print another time or process ID. Another error replaces that one only when two runs
     /// in a row have failed with it.
     pub(super) fn steady_errors(&mut self, statuses: &mut Statuses) {
@@ -138,8 +150,14 @@ impl Deploy {
             let mut errors: BTreeMap<String, String> =
                 failed.map(|problem| (problem.subject, problem.text)).collect();
 
+            let mut awaits_result = false;
             for resource in &status.agent.resources {
                 let key = (host.clone(), resource.id.clone());
+                if self.retries.awaits_result(host, resource, status.agent.converged) {
+                    awaits_result = true;
+                    self.failures.remove(&key);
+                    continue;
+                }
                 let is_retrying = resource.state == status::State::Running
                     || resource.state == status::State::Pending;
                 match errors.remove(&resource.id) {
@@ -167,6 +185,7 @@ impl Deploy {
                     problems.push(problem.of(&resource.id));
                 }
             }
+            status.agent.converged &= !awaits_result;
         }
     }
 }
@@ -186,6 +205,9 @@ pub(super) struct Report {
     pub(super) state: State,
     pub(super) title: String,
     pub(super) text: String,
+    /// What the other hosts are doing, while one has failed. Only the picture shows it.
+    #[serde(skip)]
+    pub(super) progress: String,
     /// The deploy that the report is about.
     pub(super) deploy: Option<u64>,
     /// The hosts that are down or lack a quorum. `state` says nothing about them.
@@ -222,6 +244,7 @@ impl Report {
             state,
             title: title.to_owned(),
             text: printable(text),
+            progress: String::new(),
             deploy: None,
             unreachable: Vec::new(),
             entries: Vec::new(),
@@ -242,6 +265,8 @@ impl Report {
         let has_failed = all.any(|it| it.is_connected() && it.judge(id).0 == State::Failed);
 
         let mut states = Vec::new();
+        let mut progress = Vec::new();
+        let mut has_new_problem = false;
         let mut hosts_by_reason: BTreeMap<String, Vec<&str>> = BTreeMap::new();
         for (host, status) in statuses {
             let reasons = match status {
@@ -252,8 +277,15 @@ impl Report {
                 Some(status) => {
                     let (state, reasons) = status.judge(id);
                     states.push((state, host.as_str()));
-                    // Otherwise each step of this host would repeat the failure of another.
-                    if has_failed && state == State::Busy { Vec::new() } else { reasons }
+                    if state == State::Failed {
+                        has_new_problem |= !deploy.retries.has_only_earlier(host, &status.agent);
+                    }
+                    if has_failed && state == State::Busy {
+                        let doing = reasons.first().map_or("applying the deploy", String::as_str);
+                        progress.push(format!("{host}: {doing}"));
+                        continue;
+                    }
+                    reasons
                 }
             };
             for reason in reasons {
@@ -266,7 +298,9 @@ impl Report {
             Some(Vec::from_iter(hosts).join(", ")).filter(|hosts| !hosts.is_empty())
         };
         let (state, title) = if let Some(hosts) = hosts_in(State::Failed) {
-            (State::Failed, format!("Deploy {id} has a problem on {hosts}"))
+            let verdict =
+                if has_new_problem { "has a problem" } else { "has not fixed an earlier problem" };
+            (State::Failed, format!("Deploy {id} {verdict} on {hosts}"))
         } else if hosts_in(State::Busy).is_some() {
             (State::Busy, format!("Applying deploy {id}"))
         } else if let Some(hosts) = hosts_in(State::Running) {
@@ -296,7 +330,12 @@ impl Report {
 
         let connected = connected(statuses);
         let unreachable = statuses.keys().filter(|it| !connected.contains(it)).cloned().collect();
-        Report { state, title, text: text_of(&entries), deploy: Some(id), unreachable, entries }
+        let (text, progress) = (text_of(&entries), printable(&progress.join("\n")));
+        Report { state, title, text, progress, deploy: Some(id), unreachable, entries }
+    }
+
+    pub(super) fn differs_only_in_progress(&self, shown: &Report) -> bool {
+        *shown == Report { progress: shown.progress.clone(), ..self.clone() }
     }
 
     /// Whether this report is worth showing after `shown`. A repair or a retry makes a host busy
@@ -351,6 +390,7 @@ mod tests {
             });
             statuses.insert(host.to_owned(), status);
         }
+        deploy.note_earlier_failures(&statuses);
         deploy.steady_errors(&mut statuses);
         Report::of_deploy(deploy, &statuses)
     }
@@ -368,13 +408,44 @@ mod tests {
         let mut deploy = Deploy::new(2, Vec::new());
 
         let first = next_report(&mut deploy, [failed(1, error), json!({})]);
-        assert_eq!(first.text, "a: exec[e] failed: its last output:\n  /tmp/abc\n  fatal");
+        assert_eq!(first.text, "a: exec[e] failed: its last output: /tmp/abc\n  fatal");
         let both = next_report(&mut deploy, [failed(2, "/tmp/def"), failed(1, error)]);
         assert!(both.replaces(&first) && both.text_after(&first).is_empty());
         assert_eq!(next_report(&mut deploy, [in_state("running"), failed(2, "/tmp/ghi")]), both);
 
         let fixed = next_report(&mut deploy, [in_state("ok"), in_state("ok")]);
         assert_eq!(fixed.state, State::Running);
+    }
+
+    /// Deploy 2, after its retry of a command that had failed under deploy 1.
+    fn retried_deploy() -> Deploy {
+        let mut deploy = Deploy::new(2, Vec::new());
+        let mut earlier = failed(1, "no unit");
+        earlier["deploy"] = json!({"follows": true, "id": 1});
+        next_report(&mut deploy, [earlier, json!({})]);
+        assert_eq!(next_report(&mut deploy, [failed(1, "no unit"), json!({})]).state, State::Busy);
+
+        let waiting = json!({"resources": [{"id": "exec[e]", "state": "pending"}]});
+        let [before, after] = [failed(1, "no unit"), waiting].map(|keys| Status::of(&keys).agent);
+        assert!(deploy.retries.is_due("a") && !deploy.retries.is_due("b"));
+        deploy.retries.note_start("a", &before, &after);
+        deploy
+    }
+
+    #[test]
+    fn save_is_not_blamed_for_the_failure_before_it() {
+        let title = |host| next_report(&mut retried_deploy(), [host, json!({})]).title;
+        assert_eq!(title(failed(1, "no unit")), "Applying deploy 2", "the status is outdated");
+        assert_eq!(title(json!({})), "Deploy 2 runs on a, b");
+        assert_eq!(title(failed(2, "no unit")), "Deploy 2 has not fixed an earlier problem on a");
+        assert_eq!(title(failed(2, "no user")), "Deploy 2 has a problem on a");
+    }
+
+    #[test]
+    fn failure_keeps_the_progress_of_other_hosts() {
+        let busy = |on| report([failed(1, "no"), json!({"converged": false, "waits_for": [on]})]);
+        assert_eq!(busy("pkg[p]").progress, "b: pkg[p]");
+        assert!(busy("pkg[p]").differs_only_in_progress(&busy("svc[s]")));
     }
 
     #[test]

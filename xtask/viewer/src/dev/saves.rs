@@ -1,6 +1,8 @@
 //! Notices changes below the directory of a site. Whether one matters shows only when the site is
 //! packed, which leaves out ignored files and those of editors.
 
+use std::collections::BTreeSet;
+use std::ffi::OsString;
 use std::os::fd::AsFd as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -32,7 +34,7 @@ pub(super) fn watch(site: &Path, inbox: Arc<Inbox>) -> anyhow::Result<()> {
     std::thread::spawn(move || {
         loop {
             match watcher.next_save() {
-                Ok(()) => inbox.note_save(),
+                Ok(names) => inbox.note_save(names),
                 Err(why) => return inbox.fail(why.context(context)),
             }
         }
@@ -75,16 +77,22 @@ impl Watcher {
         Ok(())
     }
 
-    fn next_save(&self) -> anyhow::Result<()> {
-        while !self.has_changed(PollTimeout::NONE)? {}
+    /// Waits for a save, and returns the names of the changed files, without their directories.
+    fn next_save(&self) -> anyhow::Result<BTreeSet<OsString>> {
+        let mut names = BTreeSet::new();
+        while !self.has_changed(PollTimeout::NONE, &mut names)? {}
 
         let start = Instant::now();
-        while start.elapsed() < DELAY_MAX && self.has_changed(QUIET_MS.into())? {}
-        Ok(())
+        while start.elapsed() < DELAY_MAX && self.has_changed(QUIET_MS.into(), &mut names)? {}
+        Ok(names)
     }
 
-    /// Waits for events, and returns whether one concerns the site.
-    fn has_changed(&self, limit: PollTimeout) -> anyhow::Result<bool> {
+    /// Waits for events, and returns whether one concerns the site. Adds their files to `names`.
+    fn has_changed(
+        &self,
+        limit: PollTimeout,
+        names: &mut BTreeSet<OsString>,
+    ) -> anyhow::Result<bool> {
         let mut events =
             match poll(&mut [PollFd::new(self.inotify.as_fd(), PollFlags::POLLIN)], limit) {
                 Ok(0) | Err(Errno::EINTR) => return Ok(false),
@@ -97,6 +105,7 @@ impl Watcher {
         if events.iter().any(|it| it.mask.intersects(Flags::IN_ISDIR | Flags::IN_Q_OVERFLOW)) {
             self.add_directories()?;
         }
+        names.extend(events.iter().filter_map(|event| event.name.clone()));
         Ok(!events.is_empty())
     }
 }
@@ -124,7 +133,8 @@ mod tests {
         ] {
             let mut shell = std::process::Command::new("sh");
             assert!(shell.args(["-ec", script]).current_dir(&home).status().unwrap().success());
-            assert_eq!(watcher.has_changed(PollTimeout::ZERO).unwrap(), is_seen, "{script}");
+            let has_changed = watcher.has_changed(PollTimeout::ZERO, &mut BTreeSet::new());
+            assert_eq!(has_changed.unwrap(), is_seen, "{script}");
         }
         std::fs::remove_dir_all(home).unwrap();
     }

@@ -88,6 +88,12 @@ impl Screen {
             return;
         }
 
+        // In a terminal, each step of one host would repeat the failure of another.
+        if report.differs_only_in_progress(&self.shown.borrow()) {
+            self.shown.send_replace(report);
+            return;
+        }
+
         if self.is_json {
             let mut line = json!(report);
             line["schema"] = 1.into();
@@ -118,6 +124,9 @@ impl Screen {
         let text = report.text_after(&self.shown.borrow());
         for line in text.lines() {
             self.ui.line("", line);
+        }
+        if report.state == State::Failed && report.deploy.is_some() && !text.is_empty() {
+            self.ui.line("", "To retry, save the site again, or click Retry in the picture.");
         }
     }
 }
@@ -170,7 +179,7 @@ impl Page {
         }
     }
 
-    fn show(&mut self, Report { state, title, text, unreachable, .. }: Report) {
+    fn show(&mut self, Report { state, title, text, progress, unreachable, .. }: Report) {
         self.is_mistaken = state == State::Mistake;
         let tone = match state {
             State::Busy => Tone::Progress,
@@ -178,6 +187,7 @@ impl Page {
             State::Running => Tone::Warning,
             State::Failed | State::Mistake => Tone::Mistake,
         };
+        let text = [text, progress].join("\n").trim_matches('\n').to_owned();
         self.narrator.tell(What::Banner(Banner { tone, title, text }));
     }
 
@@ -201,6 +211,10 @@ impl Page {
             Err(refusal) => return drop(click.answer.send(Err(refusal))),
         };
 
+        if button.word == Button::RETRY {
+            self.inbox.note_retry(button.node);
+            return drop(click.answer.send(Ok(String::new())));
+        }
         if button.word == Button::REBUILD {
             // The banner shows the progress.
             self.inbox.note_rebuild(button.node);

@@ -1,6 +1,7 @@
 //! Has the agent's program check and pack the user's site.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsString;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::Command;
@@ -63,5 +64,15 @@ impl Site {
 
         let (plan, archive) = trial::read_bundle(&output.stdout)?;
         Ok(Ok(Site { plan, archive: archive.to_vec() }))
+    }
+
+    /// Whether a file of the site has one of these names. The files of an editor are no part of it.
+    pub(super) fn has_any_file(&self, names: &BTreeSet<OsString>) -> bool {
+        let mut archive = tar::Archive::new(self.archive.as_slice());
+        let mut entries = archive.entries().into_iter().flatten().flatten();
+        entries.any(|entry| {
+            let path = entry.path().unwrap_or_default();
+            path.file_name().is_some_and(|name| names.contains(name))
+        })
     }
 }

@@ -99,6 +99,13 @@ const drawHost = (described, hosts, isReal) => {
 /** @type {(picture: Picture, hosts: Described[], id: string, deploy: Deploy) => HTMLElement} */
 const drawDeploy = (picture, hosts, id, { state, step, steps = [], message, error }) => {
   const running = hosts.filter(({ runs }) => runs.id === Number(id));
+  const isReplaced = !running.length && hosts.some(({ runs }) => (runs.id || 0) > Number(id));
+  // The failure of a replaced deploy is history, and must not look like a present problem.
+  if (isReplaced && error) {
+    const outcome = state === "rolled back" ? state : "failed, then replaced";
+    return html("li", { title: error }, html("b", {}, `deploy ${id}`), message || "", html("em", {}, outcome));
+  }
+
   // A host can fail after its step has succeeded.
   const failing = running.filter(({ health }) => health.kind === "failed").map(({ name }) => name);
   const chips = steps.map((members, at) => {

@@ -164,7 +164,7 @@ const describe = (picture, name, { filter, isStale }, newest) => {
   const isWanted = filter.toLowerCase().split(",").some((part, at) => (!at || part.trim()) && searched.includes(part.trim()));
 
   const isOk = health.kind === "healthy";
-  const classes = [host.election, host.trouble && "trouble", !host.down && runs.id === newest && "newest"];
+  const classes = [host.election, host.trouble && "trouble", host.down && "down", !host.down && runs.id === newest && "newest"];
   // The store of a real cluster lists only the resources that have failed.
   const count = !picture.get("cluster").contact && counted(resources.length + (host.more || 0), "resource");
   const label = [name, roleOf(host), source, count, failures ? `${failures} failed` : health.text];
@@ -232,9 +232,11 @@ const tile = ({ name, host, runs, health, attributes }) => html("li", {}, html("
 const ringArrow = ([exporter, collector], from, to) => {
   const length = Math.round(Math.hypot(to.x - from.x, to.y - from.y));
   const turn = Math.round(Math.atan2(to.y - from.y, to.x - from.x) * 180 / Math.PI);
-  // It keeps clear of the dots and the caption around each disc.
-  const gap = Math.min(62, length / 2 - 14);
-  const tip = length - gap;
+  // It keeps clear of the dots above each disc, and of the two lines of text below it.
+  const [start, end] = [to.y - from.y, from.y - to.y].map((drop) => drop > 40 ? 104 : 62);
+  const scale = Math.min(1, (length - 28) / (start + end));
+  const gap = Math.round(start * scale);
+  const tip = Math.round(length - end * scale);
   return svg("g", { "class": "collects", "data-from": exporter, "data-to": collector, "transform": `translate(${from.x} ${from.y}) rotate(${turn})` },
     svg("title", {}, `${collector} collects from ${exporter}`),
     svg("path", { d: `M${gap} -8H${tip - 7}` }), svg("path", { class: "head", d: `M${tip} -8l-8 -4v8z` }));

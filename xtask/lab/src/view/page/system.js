@@ -186,6 +186,26 @@ const labelled = (arrow, label, x, y) => {
   return arrow;
 };
 
+/**
+ * An arrow between lanes that collect from each other. Both directions share one line, and the labels keep clear of its heads.
+ * @type {(ends: string[], from: DOMRect, to: DOMRect, label: string, hasReturn: boolean) => SVGElement}
+ */
+const mutualCurve = (ends, from, to, label, hasReturn) => {
+  const isUp = to.y < from.y;
+  const [upper, lower] = isUp ? [to, from] : [from, to];
+  const [upperMiddle, lowerMiddle] = [upper, lower].map((card) => card.x + card.width / 2);
+  /** @type {(card: DOMRect, distance: number) => number} */
+  const lean = (card, distance) => Math.max(-card.width / 2.4, Math.min(card.width / 2.4, distance / 5));
+  const top = upperMiddle + lean(upper, lowerMiddle - upperMiddle);
+  const bottom = lowerMiddle + lean(lower, upperMiddle - lowerMiddle);
+
+  const middle = (upper.bottom + lower.top) / 2;
+  const line = `M${top} ${upper.bottom + 1}v7C${top} ${middle} ${bottom} ${middle} ${bottom} ${lower.top - 8}v7`;
+  if (isUp) return labelled(systemArrow(ends, line, top, upper.bottom, 0), label, lowerMiddle, lower.top - 19);
+  // A second line would cross the label of the first.
+  return labelled(systemArrow(ends, hasReturn ? "" : line, bottom, lower.top, 180), label, upperMiddle, upper.bottom + 20);
+};
+
 /** @type {(ends: string[], from: DOMRect, to: DOMRect, label: string) => SVGElement} */
 const systemCurve = (ends, from, to, label) => {
   const start = from.x + from.width / 2;
@@ -276,17 +296,23 @@ const drawSystem = (root, hosts) => {
   };
   const items = new Map([...root.querySelectorAll("[data-host]")].map((it) => [it.getAttribute("data-host"), it.parentElement]));
 
-  update(root.children[1], flows.flatMap((flow) => {
+  // Arrows that lead down come last, so that their labels lie above the lines that they share.
+  /** @type {(flow: Flow) => number} */
+  const leadsDown = ({ from, to }) => Number(lanes.indexOf(from) < lanes.indexOf(to));
+  update(root.children[1], [...flows].sort((one, other) => leadsDown(one) - leadsDown(other)).flatMap((flow) => {
+    const isMutual = flow.from !== flow.to && flows.some((other) => other.from === flow.to && other.to === flow.from);
     if (joinsHosts(flow)) {
       return flow.pairs.flatMap((pair) => {
         const [from, to] = pair.map((name) => items.get(name));
         const label = exportsBetween([pair[0]], flow.to.all.filter(({ name }) => name === pair[1]));
-        return from && to ? [systemCurve(pair, measure(from), measure(to), label)] : [];
+        if (!from || !to) return [];
+        if (!isMutual) return [systemCurve(pair, measure(from), measure(to), label)];
+        const hasReturn = flows.some(({ pairs }) => pairs.some(([one, other]) => one === pair[1] && other === pair[0]));
+        return [mutualCurve(pair, measure(from), measure(to), label, hasReturn)];
       });
     }
     if (flow.from === flow.to || !flow.pairs.length) return [];
     const [from, to] = [flow.from, flow.to].map((lane) => measure(root.children[0].children[lanes.indexOf(lane)]));
-    const isMutual = flows.some((other) => other.from === flow.to && other.to === flow.from);
     return [systemBundle(flow, from, to, far.includes(flow) ? tracks.indexOf(flow.to) + 1 : 0, isMutual)];
   }));
 };

@@ -34,6 +34,8 @@ pub struct Button {
 impl Button {
     /// The word of the button that starts a host from nothing.
     pub const REBUILD: &str = "rebuild";
+    /// The word of the button that runs a host's failed resources again.
+    pub const RETRY: &str = "retry";
 }
 
 fn button(
@@ -71,8 +73,12 @@ pub(super) fn of_host(world: &World, node: &str) -> Vec<Button> {
     if lost.any(|other| world.cut_count(other) <= cuts) {
         buttons.push(verb("heal", "Heal"));
     }
-    // Only `dev` has a banner, and it rebuilds a host without a command.
+    // Only `dev` has a banner, and it retries or rebuilds without a command.
     if world.banner.is_some() {
+        let host = world.hosts.get(node).filter(|host| host.is_alive());
+        if host.is_some_and(|host| host.failed().next().is_some()) {
+            buttons.push(Button { command: String::new(), ..verb(Button::RETRY, "Retry") });
+        }
         buttons.push(Button { command: String::new(), ..verb(Button::REBUILD, "Rebuild") });
     }
     if example(world, node).is_some() && (node == "h1" || WEB_SERVERS.contains(&node)) {

@@ -253,6 +253,10 @@ fn fill(Phrase { before, verb, after }: Phrase, news: &[&(News, String)], world:
     let objects = sorted(news.iter().filter_map(|(news, _)| news.object()));
     let objects = match news {
         [(News::Link { .. } | News::CollectsFrom(..), _), ..] => list(&objects, HOSTS_MAX, "host"),
+        // The detail of a command names only its program, which is usually a shell.
+        [(News::Restores(id, _), _)] if id.starts_with("exec[") => {
+            format!("{id} by running its command again")
+        }
         [(News::Restores(id, detail), _)] => format!("{id}: {detail}"),
         _ if objects.is_empty() || news.len() == hosts.len() * objects.len() => {
             list(&objects, RESOURCES_MAX, "resource")

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, anyhow};
 use lab::{Debian, Lab, Machines, quoted};
+use quorate_protocol::status::Status;
 use serde_json::Value;
 
 use self::hosts::Host;
@@ -193,8 +194,8 @@ impl Cluster {
     }
 
     /// Sends names and packages to the hosts that were down when these were new. Also releases held
-    /// undos, such as those of a renamed site. After a failure, the next status causes another
-    /// attempt.
+    /// undos, such as those of a renamed site, and starts the retries that are due. After a
+    /// failure, the next status causes another attempt.
     pub(super) fn catch_up(&mut self, deploy: &mut Deploy, statuses: &Statuses, screen: &Screen) {
         for (host, status) in statuses {
             let Some(status) = status else { continue };
@@ -206,6 +207,11 @@ impl Cluster {
                 if status.holds_undos_of(deploy.id) {
                     trial::sh(&self.lab, host, "quorate undo --apply")?;
                     deploy.had_held_undos = true;
+                }
+                if status.runs(deploy.id) && deploy.retries.is_due(host) {
+                    trial::sh(&self.lab, host, "quorate retry")?;
+                    let after = ask_status(&self.lab, host)?;
+                    deploy.retries.note_start(host, &status.agent, &after);
                 }
                 anyhow::Ok(())
             };
@@ -224,6 +230,13 @@ impl Drop for Cluster {
             eprintln!("cluster {} was not removed: {why:#}", self.lab.name());
         }
     }
+}
+
+fn ask_status(lab: &Lab, host: &str) -> anyhow::Result<Status> {
+    // The exit code says only whether the host is well.
+    let output = lab.exec(host, "quorate status --json 2>/dev/null", COMMAND_LIMIT)?;
+    let document = serde_json::from_str(&output.lines.concat()).context("no agent answers")?;
+    Ok(Status::from_json(&document))
 }
 
 fn send_archive(lab: &Lab, host: &str, archive: &Path) -> anyhow::Result<()> {
