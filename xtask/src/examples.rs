@@ -21,7 +21,8 @@ pub(crate) struct Args {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Run the steps of each example, and check their output
+    /// Run the steps of each example, and check their output. A single example also shows its
+    /// files, its commands and their output
     Run {
         /// Names of the examples [default: all examples]
         names: Vec<String>,
@@ -48,6 +49,7 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
     lab::accept_plain_processes(&names)?;
     // A reader who names an example wants to see it run, even if it has passed before.
     options.no_cache |= !names.is_empty();
+    options.narrates = names.len() == 1 && !options.json && options.repeat == 1;
 
     let wanted = known.iter().filter(|name| names.is_empty() || names.contains(name));
     let pages =

@@ -29,7 +29,7 @@ fn engine_new_book_passes_the_lines_of_its_workflow() {
         &page,
         &["Checked on ", "on 2 machines with Debian 13 and python3 3.", "power supply"],
     );
-    assert_has(&page, &["quorate-book --book docs tour --chapter first", " · output compared"]);
+    assert_has(&page, &["quorate-book --book docs tour --chapter first", "✓</span>"]);
     assert!(page.find("Checked on ") > page.find("power supply"), "the book opens with its text");
     assert!(!page.contains("cargo xtask") && !page.contains("href=\"/"), "{page}");
     assert_eq!(book.containers(), "");

@@ -5,6 +5,7 @@ pub mod build;
 pub mod check;
 pub mod draft;
 pub mod list;
+mod narrator;
 mod parallel;
 mod report;
 pub mod select;

@@ -52,6 +52,9 @@ pub struct Options {
     /// Print the results as JSON
     #[arg(long)]
     pub json: bool,
+    /// Whether to show the text, the files, the commands and their output while a page runs.
+    #[arg(skip)]
+    pub narrates: bool,
 }
 
 /// The arguments of `check` and `accept`.

@@ -72,6 +72,7 @@ pub fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
         policy: &Policy { stop: Stop::AtFailure, ..Policy::default() },
         blocks: *end..*end,
         progress: &|block: &Block| eprintln!("  {:<28} {}", block.label(), block.place_name()),
+        finished: &|_, _| {},
     };
     let cluster = Real::up(project, chapter).inspect(report::new_nodes)?;
     let mut left = Vec::new();

@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::time::{Duration, Instant};
 
+use super::narrator::Narrator;
 use super::report::note;
 use super::select::Options;
 use crate::document::{self, Block, Chapter, Language, Making, Problem, problem};
 use crate::judge::{Drift, Policy, Verdict};
 use crate::project::{Page, Project, checked, documents, examples, git, inputs, records};
 use crate::record::check::Circumstances;
-use crate::record::{Observed, software};
+use crate::record::{Observed, Seen, software};
 use crate::run::{self, Cluster, Real, Run, requirements};
 use lab::paths::Exit;
 use lab::ui::Ui;
@@ -70,12 +71,21 @@ pub(super) fn run(
     }
     let started = Instant::now();
     let what = if chapter.header.dialect.is_recorded { "chapter" } else { "page" };
-    note(options, &format!("{what} {}", chapter.name));
+    let narrator = options.narrates.then(|| Narrator::begin(project, page));
+    if narrator.is_none() {
+        note(options, &format!("{what} {}", chapter.name));
+    }
 
     // If several chapters run at once, each line starts with the chapter's name.
     let whose = if options.jobs > 1 { format!("{}: ", chapter.name) } else { String::new() };
-    let progress = |block: &Block| {
-        note(options, &format!("  {whose}{:<28} {}", block.label(), block.place_name()));
+    let progress = |block: &Block| match &narrator {
+        Some(narrator) => narrator.announce(block),
+        None => note(options, &format!("  {whose}{:<28} {}", block.label(), block.place_name())),
+    };
+    let finished = |block: &Block, seen: &Seen| {
+        if let Some(narrator) = &narrator {
+            narrator.show_output(block, seen);
+        }
     };
     let at = |id: &Option<String>| {
         id.as_ref().and_then(|_| chapter.blocks.iter().position(|block| block.id == *id))
@@ -87,6 +97,7 @@ pub(super) fn run(
         blocks: at(&options.from_block).unwrap_or(0)
             ..at(&options.block).map_or(chapter.blocks.len(), |last| last + 1),
         progress: &progress,
+        finished: &finished,
     };
 
     // After an error or a panic, dropping the cluster removes it.
@@ -117,7 +128,13 @@ pub(super) fn run(
         }
     });
     cluster.down()?;
-    note(options, &format!("  {whose}done in {:.1} s", started.elapsed().as_secs_f64()));
+    match &narrator {
+        Some(narrator) if drifts.is_empty() && options.block.is_none() => narrator.conclude(),
+        Some(_) => {}
+        None => {
+            note(options, &format!("  {whose}done in {:.1} s", started.elapsed().as_secs_f64()))
+        }
+    }
     Ok(Trial { observed, drifts, warnings, circumstances, ..Trial::idle(page) })
 }
 

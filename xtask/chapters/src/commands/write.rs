@@ -355,6 +355,7 @@ impl Author<'_> {
             policy,
             blocks,
             progress: &progress,
+            finished: &|_, _| {},
         };
         let observed = run::resume(chapter, &on.cluster, &run, &mut on.left);
         // After a signal such as Ctrl-C, another thread removes the nodes, so the output may be

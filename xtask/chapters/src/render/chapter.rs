@@ -166,7 +166,7 @@ pub(crate) fn html(chapter: &Chapter, block: &Block, sources: &Sources<'_>) -> S
     let dialect = chapter.header.dialect;
     match &block.action {
         Action::Console(console) if record.is_none() => {
-            let place = format!("{} · not run yet", place(block, dialect));
+            let place = format!("{} · not run yet", escape(&place(block, dialect)));
             typed("", &place, console, &commands(prompted(console).lines()))
         }
         action if record.is_none() && drawn.is_none() && action.has_output() => {
@@ -268,7 +268,7 @@ fn prompted(console: &Console) -> String {
 fn typed(id: &str, place: &str, console: &Console, text: &str) -> String {
     let commands: Vec<&str> = console.steps.iter().map(|step| step.command.as_str()).collect();
     let commands = escape(&commands.join("\n")).replace('\n', "&#10;");
-    let html = pre(id, &escape(place), "console", text);
+    let html = pre(id, place, "console", text);
     if commands.is_empty() {
         return html;
     }
@@ -307,7 +307,7 @@ fn hidden(blocks: &[&Block], dialect: Dialect) -> String {
 }
 
 pub(crate) fn setup(block: &Block, dialect: Dialect) -> String {
-    let place = place(block, dialect);
+    let place = escape(&place(block, dialect));
     let text = match &block.action {
         Action::Console(console) => {
             return typed("", &place, console, &commands(prompted(console).lines()));
@@ -318,7 +318,7 @@ pub(crate) fn setup(block: &Block, dialect: Dialect) -> String {
         Action::Event { words, .. } => words.clone(),
         _ => String::new(),
     };
-    pre("", &escape(&place), "text", &commands(text.lines()))
+    pre("", &place, "text", &commands(text.lines()))
 }
 
 /// Renders commands without their output. Long lines wrap.
@@ -350,8 +350,9 @@ fn console_html(
     for exit in steps.iter().map(|step| step.exit).filter(|exit| *exit != 0) {
         place.push_str(&format!(" · exit code {exit}"));
     }
+    let mut place = escape(&place);
     if let Some(known) = sources.checked.as_ref().and_then(|record| record.at(block.span.0)) {
-        place.push_str(&format!(" · {}", checked::result(known)));
+        place.push_str(&checked::mark_html(known));
     }
     let text = Vec::from_iter(steps.iter().map(|step| step_html(step, dialect, sources.rules)));
     let text = text.concat();

@@ -19,6 +19,12 @@ const SMALL: &str = "font-size: 0.85em; opacity: 0.8";
 const LABEL: &str = "font-size: 0.8em; font-family: var(--mono-font); margin-block: 1em -0.8em";
 const WARNING: &str = "color: light-dark(#9a4a00, #f2b35c)";
 
+/// The marks of a chapter's blocks that have passed, with their meanings.
+const MARKS: [(BlockResult, &str, &str); 2] = [
+    (BlockResult::Compared, "✓", "the check compared the output"),
+    (BlockResult::Ran, "○", "the check tested only the exit code"),
+];
+
 /// The sentences that say when a chapter was checked, on what, and how much of it.
 pub(crate) fn summary(chapter: &Chapter, record: &CheckRecord) -> String {
     let machines = counted(chapter.header.nodes.into(), "machine");
@@ -77,11 +83,35 @@ pub(crate) fn summary(chapter: &Chapter, record: &CheckRecord) -> String {
 
 /// The [`summary`] as a paragraph of HTML.
 pub(super) fn summary_html(chapter: &Chapter, record: &CheckRecord) -> String {
-    format!("<p class=\"checked\" style=\"{SMALL}\">{}</p>", escape(&summary(chapter, record)))
+    let mut text = summary(chapter, record);
+    if chapter.header.dialect.is_recorded {
+        for (result, mark, meaning) in MARKS {
+            if record.blocks.iter().any(|block| block.result == result && has_mark(block)) {
+                text.push_str(&format!(" {mark} means that {meaning}."));
+            }
+        }
+    }
+    format!("<p class=\"checked\" style=\"{SMALL}\">{}</p>", escape(&text))
+}
+
+/// Whether readers see the block with one of the [`MARKS`], if it has passed.
+fn has_mark(block: &CheckedBlock) -> bool {
+    block.shown_at.is_some() && !block.is_file
+}
+
+/// The end of the heading above a chapter's commands. Only a problem is spelt out.
+pub(super) fn mark_html(block: &CheckedBlock) -> String {
+    match MARKS.iter().find(|(result, ..)| *result == block.result) {
+        Some((_, mark, meaning)) => format!(
+            " <span class=\"mark\" role=\"img\" title=\"{meaning}\" aria-label=\"{meaning}\">\
+             {mark}</span>"
+        ),
+        None => format!(" · {}", escape(&result(block))),
+    }
 }
 
 /// What the check has shown about a block, without its nodes.
-pub(super) fn result(block: &CheckedBlock) -> String {
+fn result(block: &CheckedBlock) -> String {
     let words = match block.result {
         BlockResult::Compared if block.is_output_hidden => "output compared with a hidden copy",
         BlockResult::Compared => "output compared",

@@ -4,6 +4,7 @@ mod ansi;
 pub(crate) mod chapter;
 pub(crate) mod checked;
 pub(crate) mod lines;
+pub(crate) mod narration;
 mod picture;
 pub mod plain;
 mod player;
@@ -273,6 +274,19 @@ mod tests {
         let folder = std::fs::canonicalize(parent.path()).expect("a folder").join("my guide");
         let command = format!("cargo xtask book --book '{}' accept --block a", folder.display());
         assert!(stale.contains(&command), "{stale}");
+    }
+
+    /// The tour runs a hidden block together with the next one that has a button.
+    #[test]
+    fn own_book_hides_no_fault_from_readers_of_the_tour() {
+        let fault = regex::Regex::new(r"xtask cluster (kill|stop|pause|isolate|partition|down)\b");
+        let fault = fault.unwrap();
+        for Page { chapter, .. } in documents::all(&Project::own().unwrap()).unwrap() {
+            for block in chapter.blocks.iter().filter(|block| block.hide) {
+                let is_event = matches!(block.action, Action::Event { .. });
+                assert!(!is_event && !fault.is_match(&block.frame.body.join("\n")), "{}", block.at);
+            }
+        }
     }
 
     #[test]

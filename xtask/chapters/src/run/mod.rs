@@ -63,6 +63,8 @@ pub(crate) struct Run<'a> {
     pub blocks: Range<usize>,
     /// Called with each block before it runs.
     pub progress: &'a dyn Fn(&Block),
+    /// Called with each block after it has run, and with its output.
+    pub(crate) finished: &'a dyn Fn(&Block, &Seen),
 }
 
 /// The state that the runner carries from one block to the next.
@@ -181,6 +183,7 @@ pub(crate) fn resume(
         runner.release(block);
         runner.prepare_units(block);
         let seen = runner.block(block, is_new);
+        (run.finished)(block, &seen);
         runner.watch_units(block);
         left.push(runner.left.clone());
         let has_failed = compare::has_failed(block, &seen);

@@ -132,7 +132,14 @@ fn read(path: &str) -> io::Result<Vec<u8>> {
 
 fn run_of<'a>(rules: &'a Rules, progress: &'a dyn Fn(&Block)) -> Run<'a> {
     static POLICY: LazyLock<Policy> = LazyLock::new(Policy::default);
-    Run { rules, read: &read, policy: &POLICY, blocks: 0..usize::MAX, progress }
+    Run {
+        rules,
+        read: &read,
+        policy: &POLICY,
+        blocks: 0..usize::MAX,
+        progress,
+        finished: &|_, _| {},
+    }
 }
 
 fn run(chapter: &Chapter, cluster: &Fake) -> Observed {

@@ -125,6 +125,7 @@ const drawText = (text, linker, abilities) => {
   article.replaceChildren(top, harmlessCopy(text.html, linker));
   const places = text.blocks.map((_, index) => article.querySelector(`[data-block="${index}"]`));
 
+  const firstButton = abilities.canRun ? text.blocks.findIndex(({ role }) => ["commands", "file"].includes(role)) : -1;
   const blocks = text.blocks.map((part, index) => {
     const content = harmlessCopy(part.html, linker);
     const recording = part.role === "shown" && content.querySelector("figure.view[data-steps]");
@@ -132,7 +133,10 @@ const drawText = (text, linker, abilities) => {
     const place = places[index];
     if (place || part.role !== "shown") insertBlock(block.root, part.role.startsWith("hidden"), place ? place.closest("pre") || place : top);
     if (place) place.remove();
-    if (recording) {
+    // The reader is about to see the real thing, and a recording would push the first button out of sight.
+    if (recording && index < firstButton) {
+      recording.remove();
+    } else if (recording) {
       const root = html("div", { class: "player" });
       recording.children[0].replaceWith(root);
       createPlayer(root).add(JSON.parse(recording.getAttribute("data-steps") || "[]"));

@@ -317,6 +317,7 @@ impl Worker<'_> {
             policy: &self.policy(),
             blocks: turn.index..turn.index + 1,
             progress: &|_| {},
+            finished: &|_, _| {},
         };
         single::block(self.chapter, &block, &self.cluster, &run, left, turn.transcript.clone())
     }
