@@ -8,12 +8,29 @@ use nix::unistd::Pid;
 
 use super::{Named, eventually, need_engine};
 
-/// The lines of the README's first block in this language.
-fn block(language: &str) -> Vec<String> {
+/// The blocks in this language, of those with which the README begins.
+fn blocks(language: &str) -> Vec<String> {
     let readme = std::fs::read_to_string(lab::paths::root().join("README.md")).unwrap();
+    let (beginning, _) = readme.split_once("## Your own site").unwrap();
     let start = format!("{language}\n");
-    let block = readme.split("```").find_map(|block| block.strip_prefix(&start)).unwrap();
-    block.lines().map(str::to_owned).collect()
+    let blocks = beginning.split("```").filter_map(|block| block.strip_prefix(&start));
+    blocks.map(str::to_owned).collect()
+}
+
+fn commands() -> Vec<String> {
+    blocks("console").concat().lines().map(str::to_owned).collect()
+}
+
+/// Asserts that `examples run etcd1` has told its story, with the lines that the README quotes.
+fn assert_tells_the_example(output: &[u8]) {
+    let output = String::from_utf8_lossy(output);
+    let [_, story, counts] = &blocks("text")[..] else { panic!("the README has other outputs") };
+    // Only the time differs between runs.
+    let (counts, _) = counts.rsplit_once(", ").unwrap();
+    for line in story.lines().chain([counts, "Why the original failed", "graph: etcd1a"]) {
+        assert!(output.contains(line), "{line} in {output}");
+    }
+    assert!(!output.contains("/tmp/mgmtC/fA"), "a hidden step is shown: {output}");
 }
 
 fn fetch(link: &str) -> Result<String, ureq::Error> {
@@ -54,7 +71,7 @@ fn assert_serves_a_page(mut command: Command) {
 /// Runs the README's commands for `cluster`. Returns the addresses of the web servers.
 fn follow_readme(demo: &Named) -> Vec<String> {
     let (mut link, mut addresses, mut verbs) = (String::new(), Vec::new(), Vec::new());
-    for line in block("console") {
+    for line in commands() {
         let Some(rest) = line.strip_prefix("cargo xtask cluster ") else { continue };
         let words = shlex::split(rest).unwrap();
         let words = Vec::from_iter(words.iter().map(String::as_str));
@@ -71,7 +88,7 @@ fn follow_readme(demo: &Named) -> Vec<String> {
             "up" => assert!(text.contains(" deploy examples/hello/site\nwatch "), "{text}"),
             "deploy" => {
                 // Only the link differs between machines.
-                let shown = block("text").join("\n");
+                let shown = &blocks("text")[0];
                 let (start, _) = shown.split_once("http://").unwrap();
                 let (_, rest) = text.split_once(start).unwrap_or_else(|| panic!("{text}"));
                 link = rest.trim().to_owned();
@@ -93,14 +110,14 @@ fn follow_readme(demo: &Named) -> Vec<String> {
             _ => assert!(fetch(&link).is_err(), "the page outlives its cluster"),
         }
     }
-    assert_eq!(verbs, ["up", "deploy", "view", "exec", "kill", "start", "down"]);
+    assert_eq!(verbs, ["up", "deploy", "exec", "kill", "start", "view", "down"]);
     addresses
 }
 
-/// The command of a line in the README's first block.
+/// The command of a line at the README's beginning.
 fn readme_command(words: &str) -> Command {
     let line = format!("cargo xtask {words} ");
-    assert!(block("console").iter().any(|shown| shown.starts_with(&line)), "{line}");
+    assert!(commands().iter().any(|shown| shown.starts_with(&line)), "{line}");
     let mut command = Command::new(env!("CARGO_BIN_EXE_xtask"));
     command.args(words.split(' '));
     command
@@ -130,13 +147,17 @@ fn engine_first_screen_of_the_readme_works() {
     assert_serves_a_page(readme_command("tour"));
 
     let mut example = readme_command("examples run etcd1");
-    if crate::scaled(0, 1) == 0 {
+    let is_long = crate::scaled(0, 1) == 1;
+    if !is_long {
         example.arg("--list");
     }
     for _ in 0..2 {
         let done = example.output().unwrap();
         assert!(done.status.success(), "{done:?}");
         assert!(!format!("{done:?}").contains("unchanged"), "{done:?}");
+        if is_long {
+            assert_tells_the_example(&done.stdout);
+        }
     }
 }
 
@@ -156,6 +177,7 @@ fn example_of_the_readme_runs_without_a_container_engine() {
     let done = example.env("DOCKER_HOST", "unix:///nonexistent.sock").output().unwrap();
 
     assert!(done.status.success(), "{done:?}");
+    assert_tells_the_example(&done.stdout);
     assert!(String::from_utf8_lossy(&done.stderr).contains("the nodes are plain processes"));
 }
 
