@@ -138,7 +138,7 @@ fn command_runs_as_its_user_and_group() {
         );
         let mut agent = site.agent(&["--converged-timeout", "0", "yaml", "DIR/site.yaml"]);
         let code = agent.end().code();
-        if !root {
+        if !root && owner != own {
             assert_eq!(code, Some(5), "only root runs as somebody else: {}", agent.log());
             continue;
         }

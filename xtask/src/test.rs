@@ -158,6 +158,8 @@ pub(crate) fn run(mut args: Args) -> anyhow::Result<ExitCode> {
             return Ok(ExitCode::SUCCESS);
         }
 
+        // Tests make files and directories, and many depend on their modes.
+        umask(Mode::from_bits_truncate(0o022));
         let mut environment = prepare(&plan.jobs, &build).await?;
         environment.agent = match optimised {
             Some(build) => Some(build.await??),
@@ -167,8 +169,6 @@ pub(crate) fn run(mut args: Args) -> anyhow::Result<ExitCode> {
         if plan.jobs.iter().any(Job::starts_cluster) {
             drop(std::fs::File::open(paths::target()).map(nix::unistd::syncfs));
         }
-        // Tests make files and directories, and many depend on their modes.
-        umask(Mode::from_bits_truncate(0o022));
         stop.hold();
         let second_tries = selection.tier != Tier::Quick && !args.failed;
         let mut outcomes = schedule::run(&plan.jobs, &environment, second_tries, &stop).await?;

@@ -7,10 +7,11 @@ pub const EXIT_CODE: i32 = 77;
 /// Skips a test for which this machine lacks something.
 ///
 /// # Panics
-/// With the variable `CI`, the test fails instead.
+/// With `QUORATE_REQUIRE_ENGINE=1`, which `.ci/run` sets, the test fails instead.
 #[track_caller]
 pub fn unless_ci(reason: &str) {
-    assert!(std::env::var_os("CI").is_none(), "CI must run every test, but {reason}");
+    let is_required = std::env::var_os("QUORATE_REQUIRE_ENGINE").is_some_and(|value| value == "1");
+    assert!(!is_required, "QUORATE_REQUIRE_ENGINE=1 lets no test be skipped, but {reason}");
     always(reason);
 }
 
