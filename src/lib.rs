@@ -115,8 +115,8 @@ pub mod picture {
 /// Converts the text of a graph file to a `Program`, and finds all mistakes with their positions.
 pub mod yaml {
     pub use quorate_site::yaml::{
-        Edit, Part, Piece, Seams, TEXT_BYTES_MAX, check, cut, edit, join, parse, parse_to_edit,
-        parse_with, policy, policy_text, role_schema, rules, schema, site_schema,
+        TEXT_BYTES_MAX, check, parse, parse_with, policy, policy_text, role_schema, rules, schema,
+        site_schema,
     };
 }
 

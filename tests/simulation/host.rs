@@ -133,7 +133,7 @@ impl Process {
         }
         let source = match read_file(machine, &ParsedFile::empty()).expect("the file parses") {
             FileChange::Whole(source, _) => source,
-            FileChange::Same | FileChange::Edited(..) => ParsedFile::empty(),
+            FileChange::Same => ParsedFile::empty(),
         };
 
         let state = &machine.state;

@@ -9,7 +9,6 @@
 // Makes cargo rebuild all crates when the path of the checkout changes; see `.cargo/config.toml`.
 const _: Option<&str> = option_env!("QUORATE_CHECKOUT");
 
-pub mod ascii;
 pub mod collections;
 pub mod deadline;
 pub mod diag;

@@ -15,7 +15,6 @@ use quorate_resources::engine::Engine;
 use quorate_resources::graph::catalog;
 use quorate_resources::kind::puppet::{Exports, PUPPET};
 use quorate_site::expand::OUTPUT;
-use quorate_site::yaml::Edit;
 
 /// How long a role without a result holds up the agent, to get its first answers. Nearly all take
 /// milliseconds, so no graph runs in which the role only waits.
@@ -134,14 +133,6 @@ impl Desired {
             GraphChange::Amended(amendment) => self.run_amended(amendment),
             GraphChange::Planned(plan) => self.run_planned(*plan),
         }
-    }
-
-    /// Like [`Self::commit`], but changes the program in place.
-    pub(super) fn commit_edit(&mut self, edit: Edit, text: String, amendment: Amendment) {
-        Arc::make_mut(&mut self.active.source).apply(edit, text);
-        self.active.number += 1;
-        self.log(Message::Loading(self.program().name.clone()));
-        self.run_amended(amendment);
     }
 
     fn run_amended(&mut self, Amendment { vertices, changes_exports }: Amendment) {

@@ -21,8 +21,8 @@ use self::completeness::Completeness;
 pub use self::completeness::ExchangeWait;
 pub use self::effect::{Effect, Message, Run};
 pub use self::memory::{Memory, StateFile};
+use self::prepare::Version;
 pub use self::prepare::{Inputs, Options};
-use self::prepare::{Version, prepare_edit};
 use self::publication::Publication;
 use super::exchange::site::depends_on_labels;
 use super::exchange::{ExportsView, PublishView};
@@ -114,7 +114,7 @@ impl Desired {
         }
     }
 
-    /// Takes a new version of the graph file, or a deploy. An edit must refer to [`Self::source`].
+    /// Takes a new version of the graph file, or a deploy.
     pub fn offer(&mut self, change: FileChange) {
         let had_error = self.error().is_some();
         self.newest = Newest::Active;
@@ -126,16 +126,6 @@ impl Desired {
                     self.tasks.extend([Task::Expand, Task::Plan]);
                 }
                 return self.follow_queries(None);
-            }
-            FileChange::Edited(edit, text) => {
-                if !had_error
-                    && let Some(amendment) = prepare_edit(&self.active, &edit, &self.inputs)
-                {
-                    return self.commit_edit(edit, text, amendment);
-                }
-                let mut edited = ParsedFile::clone(&self.active.source);
-                edited.apply(edit, text);
-                edited
             }
             FileChange::Whole(source, warnings) => {
                 self.log(Message::Findings(warnings));

@@ -22,7 +22,6 @@ use quorate_resources::graph::{ResourceSpec, Vertex};
 use quorate_resources::kind::puppet::catalog::Installation;
 use quorate_site::expand::mcl::{Answers, Mode, Queries};
 use quorate_site::mcl::Query;
-use quorate_site::yaml::Edit;
 use quorate_template::matching::ThisHost;
 
 /// The settings of the agent that decisions depend on.
@@ -284,9 +283,4 @@ pub(super) fn prepare(
             graph: Some(version.source.program.name.clone()),
         }),
     }
-}
-
-/// The fast path for an edit of the graph file. It needs no copy of the program.
-pub(super) fn prepare_edit(active: &Version, edit: &Edit, inputs: &Inputs) -> Option<Amendment> {
-    if edit.in_place { active.amendment(edit.resources.clone(), inputs) } else { None }
 }

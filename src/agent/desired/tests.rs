@@ -153,15 +153,6 @@ fn rejected_file_runs_once_the_labels_suit_it() {
     assert_eq!(desired.error(), None);
 }
 
-#[test]
-fn edit_of_a_field_does_not_copy_the_program() {
-    let mut desired = running(PLAIN);
-    let program = Arc::as_ptr(desired.program());
-    offer(&mut desired, &PLAIN.replace("one", "two"));
-    assert_eq!(effects(&mut desired), ["run"]);
-    assert_eq!(Arc::as_ptr(desired.program()), program);
-}
-
 /// A host whose new program lacks the answer for `/new`.
 fn waiting_for_an_answer() -> Desired {
     let mut desired = undecided();

@@ -4,7 +4,6 @@
 
 pub(crate) mod directory;
 pub(crate) mod handover;
-mod parallel;
 pub mod read;
 pub mod site;
 

@@ -14,7 +14,6 @@ use std::sync::Arc;
 use nix::fcntl::OFlag;
 
 use super::directory::{AskedPaths, read_mcl, read_site};
-use super::parallel;
 use super::site::{self, LoadedSite, Secrets};
 use quorate_base::collections::CollectMap as _;
 use quorate_base::diag::{self, Diagnostic, Severity, Sources};
@@ -24,7 +23,7 @@ use quorate_base::spec::CollectRule;
 use quorate_exchange::deploy::{Directory, RunningDeploy};
 use quorate_resources::graph::{PathOf, Program, ResourceSpec};
 use quorate_site::expand::{self, Reading, Roles};
-use quorate_site::yaml::{self, Edit, Seams, TEXT_BYTES_MAX};
+use quorate_site::yaml::{self, TEXT_BYTES_MAX};
 
 /// A parsed graph file.
 #[derive(Clone, Debug)]
@@ -33,8 +32,6 @@ pub struct ParsedFile {
     pub(crate) text: String,
     /// The parsed program.
     pub(crate) program: Arc<Program>,
-    /// The places where the text can be split. They allow a reload to parse only the edited parts.
-    seams: Seams,
     /// The deploy that the file comes from.
     pub deploy: Option<RunningDeploy>,
     /// What the host knew about its deploys when it took the file.
@@ -82,14 +79,13 @@ impl ParsedFile {
     /// Returns a graph without resources, for an agent that has no graph file.
     pub fn empty() -> Self {
         let program = Program { name: "empty".to_owned(), ..Program::default() };
-        ParsedFile::new(String::new(), program, Seams::default())
+        ParsedFile::new(String::new(), program)
     }
 
-    fn new(text: String, program: Program, seams: Seams) -> Self {
+    fn new(text: String, program: Program) -> Self {
         ParsedFile {
             text,
             program: Arc::new(program),
-            seams,
             deploy: None,
             history: Arc::default(),
             site: None,
@@ -102,17 +98,10 @@ impl ParsedFile {
         ParsedFile { site: Some(Box::new(site)), ..ParsedFile::empty() }
     }
 
-    /// Frees the data that is only needed to reload the file quickly. The next reload then has to
-    /// parse the whole file. Call this if reloads are rare, for example because the agent does not
-    /// watch the file.
+    /// Frees the text. The next reload then has to parse the file, even if it is unchanged. Call
+    /// this if reloads are rare, for example because the agent does not watch the file.
     pub(crate) fn forget_text(&mut self) {
-        (self.text, self.seams) = (String::new(), Seams::default());
-    }
-
-    /// Applies an edit. `text` is the file's content after the edit.
-    pub(crate) fn apply(&mut self, edit: Edit, text: String) {
-        edit.apply(Arc::make_mut(&mut self.program), &mut self.seams);
-        self.text = text;
+        self.text = String::new();
     }
 }
 
@@ -120,9 +109,7 @@ impl ParsedFile {
 pub enum FileChange {
     /// The content is the same.
     Same,
-    /// A few resources have changed. The string holds the file's new text.
-    Edited(Edit, String),
-    /// The whole file was parsed again. The string holds the warnings about the file.
+    /// The file was parsed again. The string holds the warnings about the file.
     Whole(ParsedFile, String),
 }
 
@@ -344,11 +331,6 @@ pub fn change_to(
     if text == before.text {
         return Ok(FileChange::Same);
     }
-    if let Some(mut edit) = yaml::edit(&before.text, &before.program, &before.seams, &text)
-        && finish(&mut edit.resources, &|relative| beside(path, relative)).is_empty()
-    {
-        return Ok(FileChange::Edited(edit, text));
-    }
     let (source, warnings) = parse(path, text, Destination::Log)?;
     // If the previous text was not kept, compare the parsed programs instead.
     let is_same = before.text.is_empty() && source.program == before.program;
@@ -370,11 +352,8 @@ fn parse_with(
     path_of: PathOf<'_>,
     to: Destination,
 ) -> Result<(ParsedFile, String), FileRefused> {
-    if let Some((program, seams)) = parallel::read(&text, path_of) {
-        return Ok((ParsedFile::new(text, program, seams), String::new()));
-    }
     let name = path.display().to_string();
-    let (mut program, mut findings, seams) = yaml::parse_to_edit(&text);
+    let (mut program, mut findings) = yaml::parse(&text);
     let mistakes = program.as_mut().map(|one| finish(&mut one.resources, path_of));
     let is_located = !mistakes.iter().flatten().any(Diagnostic::is_error);
     findings.extend(mistakes.unwrap_or_default());
@@ -382,7 +361,7 @@ fn parse_with(
     match program.filter(|_| is_located) {
         Some(mut program) => {
             program.resources.shrink_to_fit();
-            Ok((ParsedFile::new(text, program, seams), report))
+            Ok((ParsedFile::new(text, program), report))
         }
         None => Err(FileRefused { summary: summary(&name, &findings), report }),
     }
@@ -390,7 +369,7 @@ fn parse_with(
 
 /// Resolves the relative paths of input files, and returns any errors. Also drops the source
 /// positions of fields, which only error messages need.
-pub(crate) fn finish(resources: &mut [ResourceSpec], path_of: PathOf<'_>) -> Vec<Diagnostic> {
+fn finish(resources: &mut [ResourceSpec], path_of: PathOf<'_>) -> Vec<Diagnostic> {
     let mut mistakes = Vec::new();
     for resource in resources {
         mistakes.extend(resource.locate(path_of));

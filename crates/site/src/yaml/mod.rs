@@ -13,9 +13,7 @@ use quorate_resources::kind::{self, Kind};
 pub(crate) mod expect;
 pub(crate) mod findings;
 pub(crate) mod habits;
-mod lines;
 mod notation;
-mod partial;
 pub(crate) mod program;
 pub mod rules;
 pub(crate) mod scalar;
@@ -26,12 +24,8 @@ pub(crate) mod tree;
 pub use schema::{editor_schema, role_schema, schema, site_schema};
 
 use self::findings::Findings;
-pub use self::partial::edit::{Edit, edit};
-pub use self::partial::pieces::{Part, Piece, cut, join};
-pub use self::partial::seams::Seams;
 pub use self::rules::policy::{policy, policy_text};
 use self::tree::node::Node;
-use self::tree::parser::Document;
 
 /// The maximum size of a YAML text, in bytes. A graph of this size can declare a hundred thousand
 /// small `file` resources.
@@ -49,7 +43,7 @@ pub fn parse(text: &str) -> (Option<Program>, Vec<Diagnostic>) {
 /// Parses a text to its tree, with the same messages about the syntax as [`parse`].
 pub(crate) fn parse_tree(text: &str) -> (Option<Rc<Node>>, Vec<Diagnostic>) {
     let mut sink = Findings::default();
-    let root = tree::parser::document(text, &mut sink).map(|document| document.root);
+    let root = tree::parser::document(text, &mut sink);
     tree::syntax_errors::explain(text, &mut sink.found);
     if sink.errors > 0 {
         sink.found.extend(tree::syntax_errors::strange_space(text));
@@ -59,39 +53,20 @@ pub(crate) fn parse_tree(text: &str) -> (Option<Rc<Node>>, Vec<Diagnostic>) {
 
 /// Like [`parse`], but supports only the resource kinds in `kinds`.
 pub fn parse_with(kinds: &[&Kind], text: &str) -> (Option<Program>, Vec<Diagnostic>) {
-    let (program, found, _) = read_with(kinds, text, &mut Findings::default(), |_| ());
-    (program, found)
+    read_with(kinds, text, &mut Findings::default())
 }
 
 /// Like [`parse`], but a part of a template that can only fail is an error, not a warning.
 pub fn parse_strictly(text: &str) -> (Option<Program>, Vec<Diagnostic>) {
-    let (program, found, _) = read_with(kind::all(), text, &mut Findings::strict(), |_| ());
-    (program, found)
+    read_with(kind::all(), text, &mut Findings::strict())
 }
 
-/// Like [`parse`], but also returns where each resource starts in the text. After the file has
-/// changed, [`edit`] uses these positions to parse only the changed part.
-pub fn parse_to_edit(text: &str) -> (Option<Program>, Vec<Diagnostic>, Seams) {
-    let (program, found, seams) =
-        read_with(kind::all(), text, &mut Findings::default(), |one| Seams::of(text, one));
-    let seams = seams.filter(|_| found.is_empty()).unwrap_or_default();
-    (program, found, seams)
-}
-
-/// Parses a graph file. Calls `look` with the YAML tree before converting the tree to a
-/// [`Program`].
-fn read_with<T>(
+fn read_with(
     kinds: &[&Kind],
     text: &str,
     sink: &mut Findings,
-    look: impl FnOnce(&Document) -> T,
-) -> (Option<Program>, Vec<Diagnostic>, Option<T>) {
-    let (program, looked) = tree::parser::document(text, sink)
-        .map(|one| {
-            let looked = look(&one);
-            (program::read(kinds, one.root, sink), looked)
-        })
-        .unzip();
+) -> (Option<Program>, Vec<Diagnostic>) {
+    let program = tree::parser::document(text, sink).map(|root| program::read(kinds, root, sink));
     let mut found = std::mem::take(&mut sink.found);
     let errors = sink.errors;
     tree::syntax_errors::explain(text, &mut found);
@@ -101,7 +76,7 @@ fn read_with<T>(
         found.push(space);
     }
     diag::sort(&mut found);
-    (program.filter(|_| errors == 0), found, looked)
+    (program.filter(|_| errors == 0), found)
 }
 
 /// Reads a file that contains only collect rules. The rules are returned only if there are no
@@ -117,7 +92,7 @@ pub fn rules_strictly(text: &str) -> (Option<Vec<CollectRule>>, Vec<Diagnostic>)
 
 fn read_rules(text: &str, mut sink: Findings) -> (Option<Vec<CollectRule>>, Vec<Diagnostic>) {
     let rules = tree::parser::document(text, &mut sink)
-        .map(|one| rules::side(kind::all(), &one.root, &mut sink));
+        .map(|root| rules::side(kind::all(), &root, &mut sink));
     let Findings { mut found, errors, .. } = sink;
     diag::sort(&mut found);
     (rules.filter(|_| errors == 0), found)

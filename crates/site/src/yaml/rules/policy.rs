@@ -23,7 +23,7 @@ const KEYS: [&str; 4] = ["hosts", "kinds", "names", "channels"];
 /// Reads a policy. The rules are returned only if there are no errors; warnings are allowed.
 pub fn policy(text: &str) -> (Option<Vec<PolicyRule>>, Vec<Diagnostic>) {
     let mut sink = Findings::default();
-    let rules = parser::document(text, &mut sink).and_then(|one| rules(&one.root, &mut sink));
+    let rules = parser::document(text, &mut sink).and_then(|root| rules(&root, &mut sink));
     let Findings { mut found, errors, .. } = sink;
     diag::sort(&mut found);
     (rules.filter(|_| errors == 0), found)

@@ -6,6 +6,5 @@ mod mend;
 pub(crate) mod node;
 pub(crate) mod parser;
 mod places;
-mod plain;
 pub(crate) mod syntax_errors;
 mod tag;

@@ -11,7 +11,7 @@ use super::keys::{Keys, MapKeys, NextValue, accept};
 use super::mend::{self, Mended};
 use super::node::{Data, Entry, Key, Node, Weight};
 use super::places::Places;
-use super::{plain, syntax_errors, tag};
+use super::{syntax_errors, tag};
 use crate::yaml::TEXT_BYTES_MAX;
 use crate::yaml::findings::Findings;
 use quorate_base::diag::{Diagnostic, Span};
@@ -21,7 +21,7 @@ const DEPTH_MAX: usize = 64;
 
 /// The limit for the number of YAML values in a document, with aliases expanded. A resource has
 /// about seven values, and an edge about nine.
-pub(crate) const VALUES_MAX: usize = 4_000_000;
+const VALUES_MAX: usize = 4_000_000;
 
 /// The limit for the total length of all strings in a document, in bytes. Each alias adds the
 /// length of all strings that it expands to. Files without aliases never reach this limit.
@@ -30,15 +30,8 @@ const EXPANDED_BYTES_MAX: usize = 2 * TEXT_BYTES_MAX;
 /// The position of the start of a text.
 const START: Span = Span { start: 0, end: 0, line: 1, column: 1 };
 
-/// A parsed YAML document.
-pub(crate) struct Document {
-    pub(crate) root: Rc<Node>,
-    /// Whether the document contains no anchor, no alias and no tag.
-    pub(crate) is_plain: bool,
-}
-
 /// Parses the text as one YAML document. If parsing fails, reports the reason and returns `None`.
-pub(crate) fn document(text: &str, sink: &mut Findings) -> Option<Document> {
+pub(crate) fn document(text: &str, sink: &mut Findings) -> Option<Rc<Node>> {
     if text.len() > TEXT_BYTES_MAX {
         let message = format!("the file is larger than {} MiB", TEXT_BYTES_MAX >> 20);
         sink.add(Diagnostic::error(START, message).with_help(
@@ -47,40 +40,37 @@ pub(crate) fn document(text: &str, sink: &mut Findings) -> Option<Document> {
         ));
         return None;
     }
-    plain_document(text).or_else(|| parsed_document(text, sink))
-}
 
-/// Parses the text with the full YAML parser.
-pub(crate) fn parsed_document(text: &str, sink: &mut Findings) -> Option<Document> {
     let places = Places::of(text);
-    if let Some(at) = text.chars().position(|c| c == '\0') {
+    if let Some(byte) = text.find('\0') {
         // The parser would treat a NUL byte as the end of the text and ignore the rest.
+        let at = text[..byte].chars().count();
         sink.add(Diagnostic::error(places.at(text, at), "a graph file cannot contain a NUL byte"));
         return None;
     }
     let mut scratch = Findings::default();
     let mut builder = Builder::new(&mut scratch);
     let ran = builder.run(text, &places);
-    let (root, is_plain) = (builder.root.take(), builder.is_plain);
-    let (root, is_plain) = match (ran, root) {
-        (Err(Stop), _) => match mended(text, &places, sink) {
-            Some(root) => (Some(root), false),
-            None => {
-                scratch.found.into_iter().for_each(|found| sink.add(found));
-                return None;
-            }
-        },
-        (Ok(()), root) => {
-            scratch.found.into_iter().for_each(|found| sink.add(found));
-            (root, is_plain)
-        }
-    };
+    let root = builder.root.take();
+    if ran.is_err()
+        && let Some(root) = mended(text, &places, sink)
+    {
+        return not_empty(Some(root), sink);
+    }
+
+    scratch.found.into_iter().for_each(|found| sink.add(found));
+    ran.ok()?;
+    not_empty(root, sink)
+}
+
+/// Returns the root, or reports that the document has no content.
+fn not_empty(root: Option<Rc<Node>>, sink: &mut Findings) -> Option<Rc<Node>> {
     if root.as_deref().is_none_or(Node::is_null) {
         let empty = Diagnostic::error(START, "the file is empty");
         sink.add(empty.with_help("for an empty graph, write `graph: NAME`"));
         return None;
     }
-    Some(Document { root: root?, is_plain })
+    root
 }
 
 /// The parser rejects some valid YAML, such as a tab after a colon. This function rewrites those
@@ -97,24 +87,6 @@ fn mended(text: &str, places: &Places, sink: &mut Findings) -> Option<Rc<Node>> 
     Some(root)
 }
 
-/// Parses the text with the fast parser in [`plain`]. Returns `None` if the text needs the full
-/// YAML parser or has mistakes.
-pub(crate) fn plain_document(text: &str) -> Option<Document> {
-    let mut scratch = Findings::default();
-    let mut builder = Builder::new(&mut scratch);
-    plain::read(text, &mut builder)?;
-    let root = builder.root.take()?;
-    // If there are errors or warnings, return `None`. The full YAML parser then reads the text
-    // again and reports them.
-    scratch.found.is_empty().then_some(Document { root, is_plain: true })
-}
-
-impl plain::Taker for Builder<'_> {
-    fn take(&mut self, event: Event<'_>, span: Span) -> Option<()> {
-        self.event(event, span).ok()
-    }
-}
-
 /// Parsing cannot continue. The reason was already reported.
 struct Stop;
 
@@ -127,7 +99,6 @@ struct Builder<'a> {
     keys: Keys,
     root: Option<Rc<Node>>,
     weight: Weight,
-    is_plain: bool,
     /// The rewritten text to parse instead of the original, if any.
     mended: Option<Mended>,
 }
@@ -154,7 +125,6 @@ impl<'a> Builder<'a> {
             keys: Keys::default(),
             root: None,
             weight: Weight { values: 0, bytes: 0 },
-            is_plain: true,
             mended: None,
         }
     }
@@ -195,7 +165,6 @@ impl<'a> Builder<'a> {
     }
 
     fn event(&mut self, event: Event<'_>, span: Span) -> Result<(), Stop> {
-        self.is_plain &= is_plain(&event);
         match event {
             Event::Scalar(text, style, anchor, tag) => {
                 let weight = Weight { values: 1, bytes: text.len() };
@@ -392,18 +361,6 @@ impl<'a> Builder<'a> {
             false => syntax_errors::syntax(text, span, info),
         });
         Err(Stop)
-    }
-}
-
-/// Whether the event has no anchor, alias or tag. These features can make one part of the text
-/// depend on another part.
-fn is_plain(event: &Event<'_>) -> bool {
-    match event {
-        Event::Alias(_) => false,
-        Event::Scalar(_, _, anchor, tag)
-        | Event::SequenceStart(anchor, tag)
-        | Event::MappingStart(anchor, tag) => *anchor == 0 && tag.is_none(),
-        _ => true,
     }
 }
 
