@@ -491,7 +491,7 @@ fn agent_with(folder: &Path, etcd: &Etcd, name: &str, graph: &str, flags: &[&str
     let mut command = PROGRAM.command();
     command.args(["run", "--hostname", name, "--no-server", "--seeds", &etcd.url(), "--prefix"]);
     command.arg(state(folder, name)).args(flags).arg("yaml").arg(&file);
-    command.env("QUORATE_LOG", "info,quorate::cluster=debug");
+    command.env("QUORATE_LOG", "info,quorate_cluster=debug");
     Agent::spawn(command, state(folder, name), folder.join(format!("{name}.log")))
 }
 

@@ -11,7 +11,6 @@ use tracing_subscriber::fmt::FormatFields;
 use tracing_subscriber::fmt::format::{DefaultVisitor, Writer};
 
 use crate::agent;
-use quorate_base::collections::OrderBy as _;
 use quorate_base::secrets;
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -83,51 +82,6 @@ fn is_directive(text: &str) -> bool {
     }
 }
 
-/// The targets of version 0.4 that have moved, and their names today.
-const MOVED: &[(&str, &str)] = &[
-    ("quorate::cluster::shell", "quorate_cluster::runtime"),
-    ("quorate::store::etcd", "quorate_cluster::etcd_store"),
-    ("quorate::journal", "quorate_base::events::journal"),
-    ("quorate::disk", "quorate_base::disk"),
-    ("quorate::kind", "quorate_resources::kind"),
-    ("quorate::kind::undo", "quorate_resources::kind::ledger"),
-    ("quorate::kind::undo::ledger", "quorate_resources::kind::ledger::file"),
-    ("quorate::agent::exchange::private_key", "quorate_base::secrets"),
-    ("quorate::agent::requests::operator", "quorate::agent::event_loop::control"),
-    ("quorate::agent::apply", "quorate::agent::event_loop::apply"),
-    ("quorate::agent::convergence", "quorate::agent::event_loop::convergence"),
-    ("quorate::agent::expansion", "quorate::agent::event_loop::expansion"),
-    ("quorate::agent::requests::status", "quorate::agent::event_loop::status"),
-    ("quorate::agent::startup", "quorate::agent::event_loop::startup"),
-    ("quorate::agent::puppet", "quorate::agent::event_loop::catalog"),
-    ("quorate::agent::undo", "quorate::agent::event_loop::undos"),
-];
-
-/// Adds a directive for each moved module that the filter has covered. So a filter means what it
-/// meant when the agent was one crate. A target is a prefix, so `quorate` covers all crates.
-fn with_old_targets(filter: &str) -> String {
-    let mut directives: Vec<&str> = filter.split(',').map(str::trim).collect();
-    // Of two directives for one target, the later one wins. That must be the more specific one.
-    directives.order_by_key(|directive| split_target(directive).0.len());
-
-    let mut translated = filter.to_owned();
-    for (target, rest) in directives.into_iter().map(split_target) {
-        for (old, new) in MOVED {
-            if let Some(inner) = target.strip_prefix(old) {
-                translated += &format!(",{new}{inner}{rest}");
-            } else if target.starts_with("quorate:") && old.starts_with(target) {
-                translated += &format!(",{new}{rest}");
-            }
-        }
-    }
-    translated
-}
-
-/// Splits a directive after its target.
-fn split_target(directive: &str) -> (&str, &str) {
-    directive.split_at(directive.find(['=', '[']).unwrap_or(directive.len()))
-}
-
 /// Creates the log filter. `wanted` is the filter that the user has set.
 ///
 /// The agent opens a `tracing` span whenever it runs a resource. Text logs hide that span, because
@@ -136,7 +90,6 @@ fn split_target(directive: &str) -> (&str, &str) {
 fn filter(wanted: Option<&str>, format: LogFormat) -> EnvFilter {
     let default = "quorate=info,warn";
     let wanted = wanted.filter(|text| EnvFilter::try_new(text).is_ok()).unwrap_or(default);
-    let wanted = with_old_targets(wanted);
     match format {
         LogFormat::Text if !wanted.contains(agent::RUN_TARGET) => {
             EnvFilter::new(format!("{wanted},{}=off", agent::RUN_TARGET))
@@ -240,7 +193,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn filter_of_one_crate_reaches_the_moved_modules() {
+    fn filter_for_quorate_covers_all_its_crates() {
         let shows = |wanted: &str| {
             let subscriber =
                 tracing_subscriber::registry().with(filter(Some(wanted), LogFormat::Text));
@@ -256,13 +209,8 @@ mod tests {
         assert_eq!(shows("quorate=debug"), [true; 4]);
         assert_eq!(shows("quorate"), [true; 4]);
         assert_eq!(shows("quorate=info"), [false; 4]);
-        assert_eq!(shows("info,quorate::cluster=debug"), [true, false, false, false]);
-        assert_eq!(shows("quorate::cluster::shell::leader=debug"), [true, false, false, false]);
-        assert_eq!(shows("quorate::store=debug"), [false, true, false, false]);
-        assert_eq!(shows("quorate::kind::file"), [false, false, true, false]);
-        assert_eq!(shows("warn,quorate::agent=trace"), [false, false, false, true]);
-        assert_eq!(shows("quorate::agent::apply=off,quorate::agent=trace"), [false; 4]);
-        assert_eq!(shows("debug,quorate::cluster=off"), [false, true, true, true]);
+        assert_eq!(shows("info,quorate_cluster=debug"), [true, true, false, false]);
+        assert_eq!(shows("warn,quorate::agent=debug"), [false, false, false, true]);
     }
 
     #[test]
