@@ -183,10 +183,6 @@ mod tests {
             ("run NAME http://h1:2380 yaml f", "--peer-urls", "--server-urls"),
             ("cluster recover --addresses-changed NAME x", "--peer-urls", "--server-urls"),
             ("apply NAME site/ ssh://h1", "--noop", "--dry-run"),
-            ("deploy rollback NAME", "--plan", "--dry-run"),
-            ("cluster size 3 NAME 9", "--timeout", "--wait"),
-            ("cluster roll NAME 9", "--timeout", "--wait"),
-            ("cluster recover --lost-quorum NAME 9", "--timeout", "--wait"),
             ("cluster NAME h2 2h", "maintenance", "away"),
             ("cluster NAME --dry-run", "rolling-restart", "roll"),
         ] {

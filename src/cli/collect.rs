@@ -139,7 +139,7 @@ struct ExplainArgs {
     #[arg(long, value_name = "FILE", requires = "on")]
     graph: Option<PathBuf>,
     /// Show what the rules would collect on HOST, using its name and labels
-    #[arg(shared = Flag::OnOne, alias = "host")]
+    #[arg(shared = Flag::OnOne)]
     on: Option<String>,
     #[arg(shared = Flag::Json)]
     json: bool,

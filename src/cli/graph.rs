@@ -100,9 +100,6 @@ enum Format {
     Mermaid,
     /// SVG image
     Svg,
-    /// The older spelling of --json
-    #[value(hide = true)]
-    Json,
 }
 
 /// Runs the command.
@@ -111,13 +108,14 @@ pub(super) fn run(args: &Args) -> CommandResult {
         Some(file) => RunningPicture { picture: of_file(file, args)?, gathered: Vec::new() },
         None => running(&args.which).map_err(CommandError::failed)?,
     };
-    let format = if args.json { Format::Json } else { args.format };
-    let text = match format {
+    if args.json {
+        return Completed::json(&RunningPicture { picture, gathered });
+    }
+    let text = match args.format {
         Format::Text => picture::text(&picture),
         Format::Dot => picture::dot(&picture),
         Format::Mermaid => picture::mermaid(&picture),
         Format::Svg => picture::svg(&picture),
-        Format::Json => return Completed::json(&RunningPicture { picture, gathered }),
     };
     Ok(Completed::text(text))
 }

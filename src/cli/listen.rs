@@ -7,8 +7,6 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 /// The default port.
 const PORT: u16 = 9233;
 
-/// The two names of the option that sets the address for serving metrics.
-const FLAGS: [&str; 2] = ["--prometheus-listen", "--metrics"];
 /// The subcommands of `run`. They are never taken as the value of `--prometheus-listen`. For
 /// example, `yaml` is the subcommand in `run --prometheus-listen yaml FILE`.
 const FRONT_ENDS: [&str; 2] = ["yaml", "empty"];
@@ -19,9 +17,8 @@ pub(super) const DEFAULT_ADDRESS: SocketAddr =
 
 /// Rewrites the command line before clap parses it:
 ///
-/// - Inserts the default address if `--prometheus-listen` or its alias `--metrics` has no value.
-///   Otherwise clap would take the next word as the address, such as `yaml` in
-///   `run --metrics yaml FILE`.
+/// - Inserts the default address if `--prometheus-listen` has no value. Otherwise clap would take
+///   the next word as the address, such as `yaml` in `run --prometheus-listen yaml FILE`.
 /// - Replaces `-gf` with `--graphviz-filter`. The short form exists for users of the mgmt tool.
 pub(super) fn insert_default_address(args: Vec<OsString>) -> Vec<OsString> {
     let ends = |next: Option<&OsString>| {
@@ -32,7 +29,7 @@ pub(super) fn insert_default_address(args: Vec<OsString>) -> Vec<OsString> {
     let mut out: Vec<OsString> = Vec::with_capacity(args.len());
     let mut words = args.into_iter().peekable();
     while let Some(word) = words.next() {
-        let bare = FLAGS.iter().any(|flag| word == *flag) && ends(words.peek());
+        let bare = word == "--prometheus-listen" && ends(words.peek());
         out.push(if word == "-gf" { "--graphviz-filter".into() } else { word });
         if bare {
             out.push(DEFAULT_ADDRESS.to_string().into());
@@ -88,10 +85,13 @@ mod tests {
                 words.into_iter().map(|word| word.to_string_lossy().into_owned()).collect();
             words.join(" ")
         };
-        let put_in = "q run --metrics 127.0.0.1:9233 yaml f";
-        assert_eq!(ask("q run --metrics yaml f"), put_in);
+        let put_in = "q run --prometheus-listen 127.0.0.1:9233 yaml f";
+        assert_eq!(ask("q run --prometheus-listen yaml f"), put_in);
         assert_eq!(ask(put_in), put_in);
-        assert_eq!(ask("q run yaml f --metrics"), "q run yaml f --metrics 127.0.0.1:9233");
+        assert_eq!(
+            ask("q run yaml f --prometheus-listen"),
+            "q run yaml f --prometheus-listen 127.0.0.1:9233"
+        );
         assert_eq!(
             ask("q --prometheus-listen --noop"),
             "q --prometheus-listen 127.0.0.1:9233 --noop"

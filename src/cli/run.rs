@@ -303,7 +303,7 @@ pub(super) struct Args {
     #[arg(shared = Flag::DryRun, global = true, env = "QUORATE_DRY_RUN")]
     #[arg(help_heading = "Behaviour")]
     dry_run: bool,
-    /// The older spelling of --dry-run. An alias could not have a variable of its own
+    /// The name of --dry-run in mgmt. An alias could not have a variable of its own
     #[arg(long, global = true, env = "QUORATE_NOOP", hide = true)]
     noop: bool,
     /// Like --dry-run for these kinds; `quorate test` uses it
@@ -348,7 +348,6 @@ pub(super) struct Args {
     /// ADDR, the agent uses 127.0.0.1:9233
     #[arg(
         long,
-        alias = "metrics",
         global = true,
         env = "QUORATE_PROMETHEUS_LISTEN",
         value_name = "ADDR",

@@ -46,7 +46,7 @@ fn size_exits_with_4_after_timeout_and_continues() {
     // Pause both spares. The cluster still lists them as spares, but they cannot become voters.
     hosts[1].signal(Signal::SIGSTOP);
     hosts[2].signal(Signal::SIGSTOP);
-    let said = hosts[0].cluster(&["size", "3", "--timeout", "1"]);
+    let said = hosts[0].cluster(&["size", "3", "--wait", "1"]);
     assert_eq!(said.code, 4, "{}", said.all());
     assert!(said.err.contains("not finished after 1 s, but the change continues"), "{}", said.err);
     hosts[1].signal(Signal::SIGCONT);

@@ -59,7 +59,7 @@ fn deploy_waits_for_a_paused_host() {
     until_says(&cluster, &["deploy", "status"], ": new disk");
     cluster.deploy(&["--wait", "2"]).exits(6).says("waiting   for h2, which is paused by");
     assert_eq!(cluster.file("h2", "motd").unwrap(), "one");
-    cluster.deploy(&["plan", "--live", "--on", "h2"]).exits(0).says("overwrites 1 existing file");
+    cluster.plan(&["--live", "--on", "h2"]).exits(0).says("overwrites 1 existing file");
     run(&cluster, &["resume", "--on", "all"]).exits(0);
     cluster.gets("h2", "motd", "two");
 }
@@ -84,7 +84,7 @@ fn live_plan_names_overwritten_files_and_changes_nothing() {
     cluster.write("files/motd", "new");
     fs::write(cluster.path("h2", "motd"), "old").unwrap();
     fs::write(cluster.path("h3", "motd"), "new").unwrap();
-    let plan = cluster.deploy(&["plan", "--live", "--json"]).exits(0).json();
+    let plan = cluster.plan(&["--live", "--json"]).exits(0).json();
     let differences = |host: usize| &plan["live"][host]["differences"];
     assert_eq!(differences(0)[0]["overwrites"], Value::Array(Vec::new()));
     assert_eq!(differences(1)[0]["overwrites"][0], cluster.path("h2", "motd").to_str().unwrap());
@@ -111,7 +111,7 @@ edges: [{from: {kind: exec, name: grant}, to: {kind: exec, name: reload}, notify
     cluster.write("site.yaml", site);
     fs::create_dir_all(cluster.path("h2", "")).unwrap();
     cluster.deploy(&[]).exits(0);
-    let plan = || cluster.deploy(&["plan", "--live"]).exits(0);
+    let plan = || cluster.plan(&["--live"]).exits(0);
     plan().says("h1 h2 h3  nothing would change");
 
     fs::remove_file(cluster.path("h2", "grant")).unwrap();
@@ -149,10 +149,10 @@ resources:
             fs::set_permissions(folder, fs::Permissions::from_mode(mode | 0o011)).unwrap();
         }
     }
-    let said = cluster.deploy(&["plan", "--live", "--diff"]).exits(0).says("  -lost\n");
+    let said = cluster.plan(&["--live", "--diff"]).exits(0).says("  -lost\n");
     let said = said.says("  +gained\n").says("closed is not shown: not all users can read it");
     assert!(!said.all().contains("hunter2"), "{}", said.all());
-    assert!(!cluster.deploy(&["plan", "--live"]).exits(0).out.contains("-lost"));
+    assert!(!cluster.plan(&["--live"]).exits(0).out.contains("-lost"));
 }
 
 #[test]

@@ -28,7 +28,7 @@ fn deadlock_across_hosts_is_not_stored() {
     let late = "export: true, hosts: [h1]}, \
                 {name: late, any: x, export: true, hosts: [h2, h3], after: 'exec[start]'";
     site(&cluster, &PEERS.replace("export: true", late));
-    for words in [&["plan"][..], &[]] {
+    for words in [&["--dry-run"][..], &[]] {
         cluster.deploy(words).exits(1).says("rule `peers` would deadlock");
     }
     assert!(cluster.stored()[0].is_empty());

@@ -111,9 +111,7 @@ fn plan_shows_what_a_dropped_export_removes_elsewhere() {
     cluster.deploy(&[]).exits(0);
     assert_eq!(cluster.file("h2", "web").as_deref(), Some("x"));
     cluster.write("h1.yaml", "graph: one\n");
-    let directory = cluster.directory();
-    let plan = ["plan", directory.to_str().unwrap()];
-    let (said, written) = cluster.written_during(|| cluster.ask(&plan));
+    let (said, written) = cluster.written_during(|| cluster.plan(&[]));
     let line = "h2        - file[web]  removed, because no host exports it";
     assert_eq!(said.exits(0).out.lines().nth(1), Some(line));
     assert_eq!(written, Vec::<String>::new());
@@ -143,11 +141,11 @@ fn damaged_previous_deploy_does_not_prevent_the_next() {
 #[ignore = "needs etcd"]
 fn entry_for_no_host_causes_a_warning() {
     let cluster = Cluster::before_second_deploy();
-    assert!(!cluster.ask(&["plan", "site"]).exits(0).err.contains("warning"));
+    assert!(!cluster.plan(&[]).exits(0).err.contains("warning"));
     cluster.also_runs(&[("h8", "true"), ("h9", "true")]);
     let warning = "warning: site.yaml:8: no host matches the `hosts` setting of exec[h8] and of 1 \
          other resource";
-    cluster.ask(&["plan", "site"]).exits(0).says(warning);
+    cluster.plan(&[]).exits(0).says(warning);
     cluster.deploy(&[]).exits(0).says(warning);
 }
 
@@ -192,7 +190,7 @@ fn plan_names_the_changed_files_of_a_directory() {
     cluster.deploy(&[]).exits(0);
     ["www/a", "www/d"].iter().for_each(|name| cluster.write(name, "two"));
     std::fs::remove_dir_all(cluster.directory().join("www/b")).unwrap();
-    cluster.ask(&["plan", "site"]).exits(0).says("source: b/c removed, a changed, d added\n");
+    cluster.plan(&[]).exits(0).says("source: b/c removed, a changed, d added\n");
 }
 
 #[test]
@@ -217,7 +215,7 @@ fn sealed_field_in_a_deploy_causes_a_warning() {
     let file = "{name: /pw, content: pw, hidden: true, export: {to: [h1], seal: [content]}}";
     cluster.write("h2.yaml", &format!("graph: site\nresources:\n  file: [{file}]\n"));
     let warning = "warning: h2.yaml:3: `seal` does not protect file[/pw] here";
-    cluster.ask(&["plan", "site"]).exits(0).says(warning);
+    cluster.plan(&[]).exits(0).says(warning);
 }
 
 mod timing {

@@ -239,6 +239,14 @@ impl Cluster {
         self.deploy_from(&self.directory(), words)
     }
 
+    /// Runs `quorate plan WORDS` on the test's default directory.
+    pub(crate) fn plan(&self, words: &[&str]) -> Said {
+        let mut command = PROGRAM.command();
+        command.current_dir(self.folder.path());
+        command.arg("plan").args(words).arg(self.directory());
+        Said::run(command.arg("--prefix").arg(self.hosts[0].state()))
+    }
+
     /// Runs `quorate deploy WORDS DIRECTORY` on `h1`.
     pub(crate) fn deploy_from(&self, directory: &Path, words: &[&str]) -> Said {
         let directory = directory.to_str().expect("a path in UTF-8");

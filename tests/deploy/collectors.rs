@@ -168,7 +168,7 @@ fn predicted_hold_fails_no_step() {
     let site = with_key("expect: {min: 2}");
     let cluster = farm(&site);
     cluster.write("site.yaml", &site.replace("[h2, h3]", "[h3]"));
-    let plan = cluster.deploy(&["plan", "--json"]).exits(0).says("the entries of h2 stay").json();
+    let plan = cluster.plan(&["--json"]).exits(0).says("the entries of h2 stay").json();
     assert_eq!(
         plan["guards"],
         serde_json::json!([{"host": "h1", "rule": "pool", "keeps": ["h2"]}])
@@ -204,7 +204,7 @@ fn renamed_export_gets_a_warning_and_a_way_that_works() {
     let renamed = SITE.replace("backend", "upstream");
     let warning = "warning: on h1: rule `pool` changes together with the exports of h2, h3";
     cluster.write("site.yaml", &renamed);
-    cluster.deploy(&["plan"]).exits(0).says(warning).says("in two deploys");
+    cluster.plan(&[]).exits(0).says(warning).says("in two deploys");
 
     let both = SITE.replace("{name: backend}", "{any: [{name: backend}, {name: upstream}]}");
     for site in [&both, &both.replace("name: backend,", "name: upstream,"), &renamed] {
@@ -216,7 +216,7 @@ fn renamed_export_gets_a_warning_and_a_way_that_works() {
 
     cluster.write("site.yaml", SITE);
     cluster.deploy(&[]).exits(0).says(warning).says("in two deploys");
-    cluster.ask(&["rollback", "--plan"]).exits(0).says(warning);
+    cluster.ask(&["rollback", "--dry-run"]).exits(0).says(warning);
 }
 
 #[test]
@@ -253,10 +253,10 @@ fn collector_acknowledges_only_while_a_host_waits() {
 #[ignore = "needs etcd"]
 fn plan_of_a_rollback_shows_the_undo_of_a_gathered_file() {
     let cluster = farm(&format!("{SITE}rollback: undo\n"));
-    let plan = cluster.ask(&["rollback", "--plan"]).exits(0).out;
+    let plan = cluster.ask(&["rollback", "--dry-run"]).exits(0).out;
     assert!(plan.lines().any(|it| it.contains("file[list]") && it.contains("undone")), "{plan}");
     cluster.deploy(&[]).exits(0);
-    assert!(!cluster.ask(&["rollback", "--plan"]).exits(0).out.contains("undone"));
+    assert!(!cluster.ask(&["rollback", "--dry-run"]).exits(0).out.contains("undone"));
 }
 
 #[test]

@@ -53,7 +53,7 @@ fn outdated_copy_needs_consent_for_exactly_its_commands() {
     assert_eq!(answer["undocmds"][1]["command"], cluster.fill("rm -r OUT/h2/db"));
     assert_eq!(cluster.stored()[0], [1]);
 
-    let plan = cluster.deploy(&["plan"]).exits(0).says("will be undone; runs `rm -r ");
+    let plan = cluster.plan(&[]).exits(0).says("will be undone; runs `rm -r ");
     let for_all = advised_flag(&plan);
     cluster.deploy(&[&for_all, "--steps", "1"]).exits(0);
     assert_eq!(have_rows(&cluster), [false, true]);
@@ -161,8 +161,8 @@ fn named_rollback_has_a_plan_and_happens_once() {
     let (plan, written) = cluster.written_during(|| {
         cluster.ask(&["rollback", "--from", "2"]).exits(0).says("already rolled back by");
         cluster.ask(&["rollback"]).exits(1).says("needs your consent");
-        assert_eq!(cluster.ask(&["rollback", "--plan", "--json"]).json()["rolls_back"][0], 1);
-        cluster.ask(&["rollback", "--plan"]).exits(0).says("runs `rm -r ").says("--from 1")
+        assert_eq!(cluster.ask(&["rollback", "--dry-run", "--json"]).json()["rolls_back"][0], 1);
+        cluster.ask(&["rollback", "--dry-run"]).exits(0).says("runs `rm -r ").says("--from 1")
     });
     assert_eq!(written, [""; 0]);
     cluster.ask(&["rollback", &advised_flag(&plan)]).exits(0);
@@ -212,6 +212,7 @@ fn plan_says_what_stops_in_plain_words() {
     cluster.stop("h2");
     let old = "svc: [{name: postgresql, state: running}]";
     deploy(&cluster, WARNS, old, &["--on", "h2"]).exits(0);
-    let plan = deploy(&cluster, WARNS, "svc: [{name: exim, state: stopped}]", &["plan"]).exits(0);
+    let plan =
+        deploy(&cluster, WARNS, "svc: [{name: exim, state: stopped}]", &["--dry-run"]).exits(0);
     plan.says("will be undone; stops postgresql, unless it ran before").says("  stops exim\n");
 }

@@ -114,7 +114,7 @@ impl History {
         let code = refusal["allow_undocmd"].as_str().expect("the deploy asks for consent");
         self.judge();
 
-        self.cluster.ask(&["site", "--allow-undocmd", code]).exits(0);
+        self.cluster.ask(&["site", "--confirm", code]).exits(0);
         for host in &self.hosts_with_rows {
             let rows = self.cluster.path(host, "db/rows");
             wait_for("the undo of the database", || (!rows.exists()).then_some(()));
@@ -157,7 +157,7 @@ impl History {
         for command in answer["undocmds"].as_array().expect("a list") {
             self.hosts_with_rows.remove(command["host"].as_str().expect("a name"));
         }
-        run(&["--allow-undocmd", code]).json()["deploy"].as_u64()
+        run(&["--confirm", code]).json()["deploy"].as_u64()
     }
 
     fn deploy(&mut self, database: Option<Database>) {

@@ -278,8 +278,8 @@ fn reader_plans_but_changes_nothing_with_auth() {
     let (token, url) = (cluster.token(&["--reader"]), cluster.url());
     cluster.deploy("one", &["--token-file", text(&token)]).exits(1).says("token --deployer");
     let site = cluster.folder.path().join("site");
-    cluster.run(&["deploy", "plan", "--seeds", &url, text(&site)]).exits(0).says("noop[one]");
-    for words in [&["status", "--on", "all"][..], &["deploy", "plan", "--live", text(&site)]] {
+    cluster.run(&["plan", "--seeds", &url, text(&site)]).exits(0).says("noop[one]");
+    for words in [&["status", "--on", "all"][..], &["plan", "--live", text(&site)]] {
         cluster
             .run(&[words, &["--seeds", &url]].concat())
             .exits(1)

@@ -54,19 +54,15 @@ fn plan_shows_live_parts_and_starts_no_command() {
         file "HOME/f" { content => $line }
         if $line == "on" { file "HOME/g" { content => "first" } }"#;
     role(&cluster, text);
-    cluster
-        .deploy(&["plan", "--diff"])
-        .exits(0)
-        .says("<live os.system>")
-        .says("the preview leaves this out");
-    cluster.deploy(&["plan", "--live"]).exits(0).says("it waits for os.system");
+    cluster.plan(&["--diff"]).exits(0).says("<live os.system>").says("the preview leaves this out");
+    cluster.plan(&["--live"]).exits(0).says("it waits for os.system");
     assert_eq!(cluster.file("h2", "starts"), None);
     cluster.deploy(&[]).exits(0);
     cluster.all_have("g", "first");
     assert_eq!(planned(&cluster)["h2"], [""; 0]);
     role(&cluster, &text.replace("first", "second"));
     assert_eq!(planned(&cluster)["h2"], [&cluster.fill("~ file[OUT/h2/f]"), "~ noop[role:a]"]);
-    cluster.deploy(&["plan", "--live"]).exits(0).says("/h2/g]");
+    cluster.plan(&["--live"]).exits(0).says("/h2/g]");
     cluster.deploy(&["--steps", "1,all"]).exits(0);
     cluster.all_have("g", "second");
     cluster.all_have("starts", "\n");
@@ -93,7 +89,7 @@ fn secret_passes_through_a_template_into_its_file() {
         deploy(r#"exec "e" { cmd => $text }"#).exits(1).says("`cmd` cannot contain the secret pw"),
         deploy("noop $text {}").exits(1).says("a name cannot read the secret pw"),
         deploy(r#"file "HOME/f" { content => $text, mode => "0600" }"#).exits(0),
-        cluster.deploy(&["plan", "--diff", "--live", &age.flag()]).exits(0),
+        cluster.plan(&["--diff", "--live", &age.flag()]).exits(0),
         cluster.host("h2").ask(&["status", "--json"]).exits(0),
         cluster.host("h2").ask(&["events"]).exits(0),
     ];

@@ -1,4 +1,4 @@
-//! A property test: what `quorate deploy plan` and `quorate deploy rollback` announce is what
+//! A property test: what `quorate plan` and `quorate deploy rollback` announce is what
 //! happens on disk. It draws random directories, target hosts and histories.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -232,7 +232,7 @@ fn plan_announces_what_happens_on_disk() {
                 let names = HOSTS.iter().zip(on).filter_map(|(name, is)| is.then_some(*name));
                 let names = names.collect::<Vec<_>>().join(",");
                 let on_flags: &[&str] = if on == [true; 3] { &[] } else { &["--on", &names] };
-                let plan = cluster.ask(&[&["plan", "site"], on_flags].concat()).exits(0).out;
+                let plan = cluster.plan(on_flags).exits(0).out;
                 let steps: &[&str] = if in_steps { &["--steps", "1,all"] } else { &[] };
                 let done = cluster.deploy(&[on_flags, steps, &["--json"]].concat()).exits(0);
                 active.push((done.json()["deploy"].as_u64().unwrap(), site, on));

@@ -51,10 +51,10 @@ fn removal_keeps_the_quorum_and_works_for_a_dead_voter() {
 fn plan_names_a_decommissioned_host_that_still_runs() {
     let cluster = Cluster::before_second_deploy();
     on_h1(&cluster, "host decommission h3").exits(0);
-    cluster.deploy(&["plan"]).says("this also changes h3");
+    cluster.plan(&[]).says("this also changes h3");
     cluster.deploy(&[]).exits(0).says("this also changes h3");
 
     on_h1(&cluster, "host remove h3 --yes").exits(0).says("has stopped");
     cluster.write("files/motd", "three");
-    assert!(!cluster.deploy(&["plan"]).all().contains("also changes"));
+    assert!(!cluster.plan(&[]).all().contains("also changes"));
 }

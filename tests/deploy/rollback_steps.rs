@@ -77,7 +77,7 @@ fn plan_of_a_rollback_puts_all_broken_hosts_first() {
     touch(&cluster, "h2", "fail2");
     touch(&cluster, "h3", "fail2");
     cluster.deploy(&[]).exits(6);
-    let said = cluster.ask(&["rollback", "--plan", "--steps", "1,all"]).exits(0);
+    let said = cluster.ask(&["rollback", "--dry-run", "--steps", "1,all"]).exits(0);
     said.says("back 1/2  h2, h3\nback 2/2  h1\n").says("rollback --from 2 --steps 1,all\n");
     cluster.ask(&["rollback", "--steps", "1", "--wait", "0"]).exits(2);
     cluster.all_have("release", "2");

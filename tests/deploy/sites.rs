@@ -46,7 +46,7 @@ fn store_facts(cluster: &Cluster, host: &str, record: &FactsRecord) {
 
 /// The planned changes of a host's resources, as `MARK ID`.
 pub(crate) fn planned(cluster: &Cluster) -> BTreeMap<String, Vec<String>> {
-    let plan = cluster.deploy(&["plan", "--json"]).exits(0).json();
+    let plan = cluster.plan(&["--json"]).exits(0).json();
     let text = |value: &serde_json::Value| value.as_str().expect("a text").to_owned();
     let host = |host: &serde_json::Value| {
         let changes = host["changes"].as_array().expect("a list").iter();
@@ -174,11 +174,11 @@ collect:
 fn one_deploy_spreads_the_keys() {
     let cluster = Cluster::new();
     site(&cluster, KEYS);
-    cluster.deploy(&["plan", "--diff"]).exits(0).says("+ <output key> <output key> <output key>");
+    cluster.plan(&["--diff"]).exits(0).says("+ <output key> <output key> <output key>");
     cluster.deploy(&[]).exits(0);
     cluster.all_have("keys", "key-h1 key-h2 key-h3");
     cluster.all_have("hosts", "h1 h2 h3");
-    cluster.deploy(&["plan"]).exits(0).says("nothing would change");
+    cluster.plan(&[]).exits(0).says("nothing would change");
 }
 
 #[test]
@@ -251,13 +251,13 @@ fn secret_appears_only_in_its_files() {
     let Some(age) = Age::key() else { return };
     let cluster = with_secret(&age);
     site(&cluster, &secret_site("two"));
-    let plan = cluster.deploy(&["plan", "--diff"]).exits(0).says("- one\n").says("+ two\n");
+    let plan = cluster.plan(&["--diff"]).exits(0).says("- one\n").says("+ two\n");
     let mut shown = plan.says("  <secret pw>\n").all() + &cluster.deploy(&[]).exits(0).all();
     assert_eq!(cluster.file("h2", "f"), Some(format!("two\n{SECRET}\n")));
     assert_eq!(cluster.file("h1", "x"), Some(format!("h3{SECRET}")));
     for words in [
         "status --json",
-        "graph --format json",
+        "graph --json",
         "collect explain",
         "collect explain --json",
         "exports list --json",
@@ -308,7 +308,7 @@ fn new_host_gets_the_secret_with_the_next_deploy() {
     cluster.start(&["h4"]);
     let help = "secret pw is not sealed for this host; run `quorate deploy` again";
     cluster.agent("h4").until(|status| status.errors().contains(help));
-    let lists_h4 = || cluster.deploy(&["plan"]).out.contains("new reader: h4\n").then_some(());
+    let lists_h4 = || cluster.plan(&[]).out.contains("new reader: h4\n").then_some(());
     wait_for("the plan lists the new reader", lists_h4);
     cluster.deploy(&[&age.flag()]).exits(0).says("new reader: h4\n");
     assert_eq!(cluster.file("h4", "f"), Some(format!("one\n{SECRET}\n")));
@@ -322,12 +322,11 @@ fn new_host_gets_the_secret_with_the_next_deploy() {
     fs::remove_file(cluster.host("h4").state().join("seal.key")).expect("a key");
     cluster.start(&["h4"]);
     cluster.agent("h4").until(|status| status.errors().contains(help));
-    let warns =
-        || cluster.deploy(&["plan"]).all().contains("the key of h4 has changed").then_some(());
+    let warns = || cluster.plan(&[]).all().contains("the key of h4 has changed").then_some(());
     wait_for("the plan shows the new key", warns);
     cluster.deploy(&[&age.flag()]).exits(1).says("pass `--accept-new-key h4`");
     cluster.deploy(&[&age.flag(), "--accept-new-key", "h4"]).exits(0);
-    cluster.ask(&["rollback", "--plan"]).says("are sealed for an earlier key of h4");
+    cluster.ask(&["rollback", "--dry-run"]).says("are sealed for an earlier key of h4");
     cluster.ask(&["rollback"]).says("are sealed for an earlier key of h4");
     cluster.deploy(&["--again"]).exits(0);
 }
@@ -387,7 +386,7 @@ fn failing_gather_template_stops_the_deploy() {
              output: [{{name: n, value: a b c d}}]\n"
         );
         site(&cluster, &text);
-        cluster.deploy(&["plan"])
+        cluster.plan(&[])
     };
     let place = format!("--> {}:4:", cluster.directory().join("site.yaml").display());
     let said = gather("{% for e in exports %}{{ vars.unset }}{% endfor %}").exits(1);
@@ -405,7 +404,7 @@ fn unknown_host_in_a_group_or_an_export_gets_a_warning() {
     let cluster = Cluster::new();
     let export = "resources: {value: [{name: v, any: x, export: {to: [h2, lb1]}}]}";
     site(&cluster, &format!("groups: {{web: [h1, wbe2, 'db*']}}\n{export}"));
-    let said = cluster.deploy(&["plan"]).exits(0).says("names an unknown host: lb1; see");
+    let said = cluster.plan(&[]).exits(0).says("names an unknown host: lb1; see");
     said.says("`wbe2` matches no host").says("`db*` matches no host");
 }
 

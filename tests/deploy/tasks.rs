@@ -10,7 +10,7 @@ fn assertion_stops_a_deploy_and_a_probe_stops_its_steps() {
     let cluster = pair();
     let file = "file: [{name: 'HOME/new', content: x}]";
     let assertion = "assert: [{that: me.host == 'h1', msg: '{{ me.host }} is too small'}]";
-    deploy(&cluster, assertion, file, &["plan"]).exits(1).says("h2 is too small");
+    deploy(&cluster, assertion, file, &["--dry-run"]).exits(1).says("h2 is too small");
     deploy(&cluster, assertion, file, &[]).exits(1).says("h2 is too small");
     assert!(!cluster.path("h1", "new").exists());
 

@@ -30,7 +30,7 @@ fn doubtful_files_get_warnings_before_they_are_stored() {
     fs::set_permissions(at("h1.yaml"), fs::Permissions::from_mode(0o644)).unwrap();
     cluster.write("h2.yml", "graph: two\n");
     cluster.write("compose.yml", "services: {}\n");
-    for said in [cluster.ask(&["plan", "site"]), cluster.deploy(&[])] {
+    for said in [cluster.plan(&[]), cluster.deploy(&[])] {
         let said = said.exits(0).says("readable by all users on the hosts: files/motd;");
         let said = said.says("every host can read it in the deploy: key;");
         let said = said.says("no host uses the graph file h2.yml; h2 looks for h2.yaml");

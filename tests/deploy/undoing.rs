@@ -96,7 +96,7 @@ fn many_undos_need_a_permission() {
     let refused = deploy(&cluster, "gone: remove", "", &[]).exits(1);
     refused.says("this deploy undoes 11 resources on h1, and the limit is 10");
     assert_eq!(cluster.stored()[0], [1]);
-    let plan = cluster.deploy(&["plan", "--live"]).exits(0).says("--allow-undo 11");
+    let plan = cluster.plan(&["--live"]).exits(0).says("--allow-undo 11");
     plan.says("/h2/k]  will be undone").says("/h2/k]]: delete");
     assert_eq!(count(&cluster, "h2"), 11);
     cluster.deploy(&["--allow-undo", "11"]).exits(0);

@@ -20,7 +20,7 @@ fn write(site: &Site, resources: &str) {
 
 fn start(site: &Site, resources: &str) -> Agent {
     write(site, resources);
-    let agent = site.agent(&["--metrics", "127.0.0.1:0", "yaml", "DIR/site.yaml"]);
+    let agent = site.agent(&["--prometheus-listen", "127.0.0.1:0", "yaml", "DIR/site.yaml"]);
     agent.until(|status| status.converged);
     agent
 }

@@ -99,16 +99,16 @@ fn graph_output_is_deterministic_in_every_format() {
     let site = Site::new();
     let file = site.write("site.yaml", ORDERED).display().to_string();
     for (format, start) in [
-        ("text", "graph site: 4 resources, 2 edges\n"),
-        ("dot", "digraph \"site\" {\n"),
-        ("mermaid", "flowchart LR\n"),
-        ("svg", "<svg xmlns=\"http://www.w3.org/2000/svg\" "),
-        ("json", "{\"v\":1,\"graph\":\"site\",\"resources\":["),
+        ("--format=text", "graph site: 4 resources, 2 edges\n"),
+        ("--format=dot", "digraph \"site\" {\n"),
+        ("--format=mermaid", "flowchart LR\n"),
+        ("--format=svg", "<svg xmlns=\"http://www.w3.org/2000/svg\" "),
+        ("--json", "{\"v\":1,\"graph\":\"site\",\"resources\":["),
     ] {
-        let output = quorate(&["graph", &file, "--format", format]);
+        let output = quorate(&["graph", &file, format]);
         assert_eq!(output.status.code(), Some(0), "{format}: {}", stderr(&output));
         assert!(stdout(&output).starts_with(start), "{format}: {}", stdout(&output));
-        assert_eq!(stdout(&output), stdout(&quorate(&["graph", &file, "--format", format])));
+        assert_eq!(stdout(&output), stdout(&quorate(&["graph", &file, format])));
         assert!(stdout(&output).contains("/out"), "{format} lacks the export-only resource");
     }
 }
@@ -134,7 +134,7 @@ fn graph_without_file_shows_states_of_the_agent() {
     let state = site.path("state").display().to_string();
     let agent = site.agent(&["yaml", "DIR/site.yaml"]);
     agent.status_where("all is done", |one| one.converged);
-    let output = quorate(&["graph", "--prefix", &state, "--format", "json"]);
+    let output = quorate(&["graph", "--prefix", &state, "--json"]);
     assert_eq!(output.status.code(), Some(0), "{}", stderr(&output));
     let picture: Value = serde_json::from_str(&stdout(&output)).expect("JSON");
     let one = |id: &str| {
@@ -328,7 +328,7 @@ fn metrics_are_served_despite_malformed_requests() {
 #[test]
 fn silent_clients_do_not_block_metrics() {
     let site = Site::new();
-    let agent = site.agent(&["--metrics", ":0", "empty"]);
+    let agent = site.agent(&["--prometheus-listen", ":0", "empty"]);
     agent.status();
     let log = agent.log();
     let at = log.split_once("metrics on http://").and_then(|(_, rest)| rest.split_once('/'));
@@ -347,7 +347,7 @@ fn metrics_on_the_network_need_consent() {
     assert!(open.log().contains("pass `--public-metrics`"), "{}", open.log());
     assert!(!site.path("state").exists(), "nothing was made");
     for flag in ["--public-metrics", "--insecure-network"] {
-        let words = [flag, "--max-runtime", "1", "--metrics", "0.0.0.0:0", "empty"];
+        let words = [flag, "--max-runtime", "1", "--prometheus-listen", "0.0.0.0:0", "empty"];
         assert_eq!(site.agent(&words).end().code(), Some(4));
     }
     let taken = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");

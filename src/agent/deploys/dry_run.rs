@@ -1,4 +1,4 @@
-//! Checks this host against a directory that is not deployed, for `quorate deploy plan --live`.
+//! Checks this host against a directory that is not deployed, for `quorate plan --live`.
 //!
 //! The resources run one after the other, and change nothing. Guards and outputs are executed. A
 //! resource that would get a refresh runs with one.

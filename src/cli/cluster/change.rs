@@ -59,7 +59,7 @@ pub(super) struct Wait {
     #[arg(long)]
     no_wait: bool,
     /// How long to wait for the change
-    #[arg(long, alias = "timeout", value_name = "DURATION", default_value = "1m")]
+    #[arg(long, value_name = "DURATION", default_value = "1m")]
     #[arg(value_parser = flags::seconds(1..=flags::DAY_SECONDS))]
     wait: Duration,
     /// Only print the plan

@@ -46,10 +46,6 @@ pub(super) struct Args {
     #[arg(long, value_name = "DURATION", default_value = "365d")]
     #[arg(value_parser = flags::seconds(flags::DAY_SECONDS..=3650 * flags::DAY_SECONDS))]
     ttl: Duration,
-    /// The older spelling of --ttl
-    #[arg(long, hide = true, conflicts_with = "ttl")]
-    #[arg(value_parser = clap::value_parser!(u64).range(1..=3650))]
-    days: Option<u64>,
     #[arg(shared = Flag::Json)]
     json: bool,
     #[command(flatten)]
@@ -61,7 +57,7 @@ pub(super) fn run(args: &Args) -> CommandResult {
     let (seeds, deployer) = block_on(async {
         let connected = args.connection.open().await?;
         connected.announce();
-        let lasts = Some(args.days.map_or(args.ttl.as_secs(), |days| days * flags::DAY_SECONDS));
+        let lasts = Some(args.ttl.as_secs());
         let terms = LoginTerms {
             seconds: TOKEN_SECONDS,
             uses: 1,

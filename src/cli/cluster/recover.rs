@@ -91,7 +91,7 @@ struct Wanted {
 #[derive(clap::Args)]
 pub(super) struct Patience {
     /// How long to wait for the agent to restart
-    #[arg(long, alias = "timeout", value_name = "DURATION", default_value = "1m")]
+    #[arg(long, value_name = "DURATION", default_value = "1m")]
     #[arg(value_parser = flags::seconds(1..=flags::DAY_SECONDS))]
     wait: Duration,
     /// Skip the test that first restores the snapshot to a temporary copy

@@ -35,7 +35,7 @@ pub(super) struct Pace {
     #[arg(value_parser = flags::seconds(0..=3600))]
     pause: Duration,
     /// How long to wait for each agent to restart
-    #[arg(long, alias = "timeout", value_name = "DURATION", default_value = "2m")]
+    #[arg(long, value_name = "DURATION", default_value = "2m")]
     #[arg(value_parser = flags::seconds(1..=flags::DAY_SECONDS))]
     wait: Duration,
     /// Restart even if the cluster briefly loses its quorum, as it does with one or two voters

@@ -22,18 +22,16 @@ use quorate_exchange::deploy::progress::grouped;
 /// The consent that the command line gives.
 #[derive(clap::Args)]
 pub(super) struct Consent {
-    // Released versions of `quorate-book` look for the old name in this help.
     /// Confirm harmful changes, such as stopping a service, without being asked
     ///
     /// `quorate plan` prints the confirmation code, and so does a deploy that stops because it
     /// needs confirmation. The code is valid only for the listed changes on the listed hosts. On a
-    /// test cluster, you can pass `all` to allow any change. The older name of this flag is
-    /// --allow-undocmd.
+    /// test cluster, you can pass `all` to allow any change.
     ///
     /// A deploy also counts as harmful if its Git history lacks the commit that is currently
     /// deployed, because deploying would revert that commit. A shallow clone can cause a false
     /// alarm, so fetch the full history in CI.
-    #[arg(long, alias = "allow-undocmd", value_name = "CODE")]
+    #[arg(long, value_name = "CODE")]
     confirm: Option<String>,
     /// Never prompt. This flag does not confirm harmful changes: if they need confirmation, the
     /// command fails unless you pass --confirm

@@ -1,4 +1,4 @@
-//! `quorate deploy plan --live` lets the hosts make a dry run, and prints what differs.
+//! `quorate plan --live` lets the hosts make a dry run, and prints what differs.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -275,9 +275,6 @@ impl Output {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Show what deploying a directory would change on each host
-    #[command(hide = true)]
-    Plan(Plan),
     /// Show which deploy each host runs
     #[command(after_help = STATUS_HELP)]
     Status {
@@ -359,7 +356,6 @@ async fn answer(args: Args) -> CommandResult {
             }
             submit::run(&path, submit, &output, &connection.open().await?).await
         }
-        Some(Verb::Plan(plan)) => plan.run().await,
         Some(Verb::Status { check, json, connection }) => {
             let known = Known::read(&*connection.open().await?.store).await?;
             let is_healthy = known.states().values().all(HostState::is_healthy)

@@ -50,7 +50,7 @@ pub(super) struct Options {
     #[arg(long, value_name = "HOSTS", value_delimiter = ',')]
     pub(super) steps: Vec<Step>,
     /// Only show what the rollback would change on each host
-    #[arg(shared = Flag::DryRun, alias = "plan")]
+    #[arg(shared = Flag::DryRun)]
     dry_run: bool,
     /// With --dry-run: also show the changed lines
     #[arg(long, requires = "dry_run")]

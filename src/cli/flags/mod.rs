@@ -6,8 +6,6 @@
 //! #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = flags::seconds(1..))]
 //! wait: Duration,
 //! ```
-//!
-//! An older spelling stays as a hidden `alias`.
 
 #[cfg(test)]
 mod tests;
@@ -97,8 +95,6 @@ pub(super) fn parse_millis(text: &str) -> Result<u32, DurationError> {
 }
 
 fn parse(text: &str, bare: Unit) -> Result<Duration, DurationError> {
-    // Released versions accept `+5` in some flags.
-    let text = text.strip_prefix('+').unwrap_or(text);
     duration::parse_or(duration::respell(text).as_deref().unwrap_or(text), bare)
 }
 

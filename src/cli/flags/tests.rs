@@ -107,20 +107,9 @@ fn every_duration_takes_a_unit_and_a_bare_number() {
 }
 
 #[test]
-fn help_teaches_no_old_spelling() {
-    for (path, mut command) in commands() {
-        let help = command.render_long_help().to_string();
-        let help = help.split_whitespace().collect::<Vec<_>>().join(" ");
-        for old in ["--noop", "deploy plan", "--plan", "--days", "--format json", "SECONDS"] {
-            assert!(!help.contains(old), "{path}teaches {old}");
-        }
-    }
-}
-
-#[test]
 fn seconds_are_rounded_up_and_kept_in_range() {
     let parsed = |text| read(seconds(1..=3600), text)?.remove_one::<Duration>("value");
-    for (text, wanted) in [("90", 90), ("+90", 90), ("5m", 300), ("5min", 300), ("200ms", 1)] {
+    for (text, wanted) in [("90", 90), ("5m", 300), ("5min", 300), ("200ms", 1)] {
         assert_eq!(parsed(text), Some(Duration::from_secs(wanted)), "{text}");
     }
     for text in ["0", "61m", "soon"] {

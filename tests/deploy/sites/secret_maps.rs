@@ -30,7 +30,7 @@ fn wrong_use_of_a_secret_map_stores_nothing() {
     age.encrypt(&format!("db: {{password: {SECRET}}}\npin: 0123\n"), &file);
     reading(&cluster, "vars.vault.db.pasword");
     shown += &cluster.deploy(&[&age.flag()]).exits(1).says("pasword").all();
-    shown += &cluster.deploy(&["plan", &age.flag()]).exits(1).says("pasword").all();
+    shown += &cluster.plan(&[&age.flag()]).exits(1).says("pasword").all();
     assert!(cluster.stored()[0].is_empty());
 
     reading(&cluster, "vars.vault.db.password ~ vars.vault.pin");

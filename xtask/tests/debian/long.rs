@@ -112,7 +112,7 @@ fn engine_laptop_adds_and_removes_voters_and_loses_no_write() {
 
     laptop.sh("quorate new /site; quorate deploy /site");
     laptop.sh("useradd -m ann; quorate cluster token --reader --with-seeds >/reader");
-    let plan = "su ann -c 'quorate login --token-file - && quorate deploy plan /site' </reader";
+    let plan = "su ann -c 'quorate login --token-file - && quorate plan /site' </reader";
     laptop.expect(plan, 0, "logged in");
     laptop.expect("su ann -c 'quorate host remove --yes h3'", 1, "only those who may deploy");
 

@@ -23,7 +23,7 @@ pub use text::text;
 /// The version of the JSON format. Later releases may add keys, but never remove them.
 const VERSION: u32 = 1;
 
-/// A graph prepared for display. `quorate graph --format json` prints this structure.
+/// A graph prepared for display. `quorate graph --json` prints this structure.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Picture {
     /// The version of the JSON format, currently 1.

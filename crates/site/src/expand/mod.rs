@@ -2,7 +2,7 @@
 //!
 //! [`Source::read`] compiles the files of a site once, and reports the mistakes that need no host.
 //! [`Source::for_host`] then fills a copy of each declaration, and passes it to the readers in
-//! [`crate::yaml`]. The agent and `quorate deploy plan` both call these two functions.
+//! [`crate::yaml`]. The agent and `quorate plan` both call these two functions.
 //!
 //! | file | for |
 //! |---|---|

@@ -108,7 +108,7 @@ soon servers 'server h3'
 
 echo '-- a live plan, and a file that moves'
 sed -i s/one/two/ $m/templates/conf.epp
-quorate deploy plan --live --wait 200 --age-identity key s >log 2>&1
+quorate plan --live --wait 200 --age-identity key s >log 2>&1
 grep 'compiled on the host' log
 grep 'file./mnt/conf.: content would be written' log
 sed -i "s|^}|file { '/mnt/moves': ensure => present } }|" $m/manifests/loose.pp
