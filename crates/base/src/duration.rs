@@ -4,58 +4,12 @@ use std::time::Duration;
 
 use thiserror::Error;
 
-/// A unit of time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unit {
-    Millisecond,
-    Second,
-    Minute,
-    Hour,
-    Day,
-}
+/// The units that [`format`] writes, largest first, each with its length in milliseconds.
+const UNITS: [(&str, u128); 5] =
+    [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
 
-impl Unit {
-    const LARGEST_FIRST: [Unit; 5] =
-        [Unit::Day, Unit::Hour, Unit::Minute, Unit::Second, Unit::Millisecond];
-
-    fn suffix(self) -> &'static str {
-        match self {
-            Unit::Millisecond => "ms",
-            Unit::Second => "s",
-            Unit::Minute => "m",
-            Unit::Hour => "h",
-            Unit::Day => "d",
-        }
-    }
-
-    /// What people write in place of the suffix.
-    fn words(self) -> &'static [&'static str] {
-        match self {
-            Unit::Millisecond => &["ms", "msec", "millisecond", "milliseconds"],
-            Unit::Second => &["s", "sec", "secs", "second", "seconds"],
-            Unit::Minute => &["m", "min", "mins", "minute", "minutes"],
-            Unit::Hour => &["h", "hr", "hrs", "hour", "hours"],
-            Unit::Day => &["d", "day", "days"],
-        }
-    }
-
-    fn millis(self) -> u64 {
-        match self {
-            Unit::Millisecond => 1,
-            Unit::Second => 1_000,
-            Unit::Minute => 60_000,
-            Unit::Hour => 3_600_000,
-            Unit::Day => 86_400_000,
-        }
-    }
-
-    fn times(self, count: u64) -> Option<Duration> {
-        match self {
-            Unit::Millisecond => Some(Duration::from_millis(count)),
-            _ => count.checked_mul(self.millis() / 1_000).map(Duration::from_secs),
-        }
-    }
-}
+/// `humantime` panics if the parts add up to exactly 2^64 seconds, which takes more digits.
+const DIGITS_MAX: usize = 13;
 
 /// Why a text is not a duration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
@@ -66,71 +20,52 @@ pub enum DurationError {
     TooLong,
 }
 
-/// Reads digits and a unit, such as `300ms` or `2h`.
+/// Reads a duration of whole milliseconds, such as `300ms`, `1h30m`, `1.5h` or `5 min`.
 pub fn parse(text: &str) -> Result<Duration, DurationError> {
-    read(text, None)
-}
-
-/// Like [`parse`], but a number without a unit counts in `bare`.
-pub fn parse_or(text: &str, bare: Unit) -> Result<Duration, DurationError> {
-    read(text, Some(bare))
-}
-
-fn read(text: &str, bare: Option<Unit>) -> Result<Duration, DurationError> {
-    let (digits, suffix) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
-    if digits.is_empty() {
+    // Months and years have no fixed length, and `5M` is more likely a typo for minutes.
+    let is_of_calendar = |unit: &str| unit.starts_with(['M', 'y']) || unit.starts_with("month");
+    if is_number(text) || text.split(|sign: char| !sign.is_alphabetic()).any(is_of_calendar) {
         return Err(DurationError::Malformed);
     }
-
-    let unit = match suffix {
-        "" => bare,
-        _ => Unit::LARGEST_FIRST.into_iter().find(|unit| unit.suffix() == suffix),
-    };
-    let unit = unit.ok_or(DurationError::Malformed)?;
-    digits.parse().ok().and_then(|count| unit.times(count)).ok_or(DurationError::TooLong)
-}
-
-/// Rewrites a duration such as `1h30m`, `1.5h` or `5 min` for [`parse`], which is all that older
-/// agents read. `None` if the text needs no rewriting, or is no duration.
-pub fn respell(text: &str) -> Option<String> {
-    if parse(text).is_ok() {
-        return None;
+    if text.bytes().filter(u8::is_ascii_digit).count() > DIGITS_MAX {
+        return Err(DurationError::TooLong);
     }
 
-    // Each unit must be smaller than the one before, so that `1m30m` stays a mistake.
-    let mut units = Unit::LARGEST_FIRST.into_iter();
-    let mut millis: u64 = 0;
-    let mut rest = text.trim();
-    loop {
-        let (number, after) = split_after(rest, |sign| sign.is_ascii_digit() || sign == '.');
-        let (word, after) = split_after(after.trim_start(), |sign| sign.is_ascii_alphabetic());
-        let unit = units.find(|unit| unit.words().contains(&word))?;
-        millis = millis.checked_add(exact_millis(number, unit)?)?;
-        rest = after.trim_start();
-        if rest.is_empty() {
-            return Some(format(Duration::from_millis(millis)));
-        }
+    // Stored deploys can have `500 milliseconds` and `.5h`, which the library does not know.
+    let mut text = text.trim().replace("milliseconds", "ms").replace("millisecond", "ms");
+    if text.starts_with('.') {
+        text.insert(0, '0');
+    }
+    match humantime::parse_duration(&text) {
+        Ok(time) if time.subsec_nanos().is_multiple_of(1_000_000) => Ok(time),
+        _ => Err(DurationError::Malformed),
     }
 }
 
-fn split_after(text: &str, belongs: fn(char) -> bool) -> (&str, &str) {
-    text.split_at(text.find(|sign| !belongs(sign)).unwrap_or(text.len()))
+/// Like [`parse`], but `bare` converts a number without a unit.
+pub fn parse_or(text: &str, bare: fn(u64) -> Duration) -> Result<Duration, DurationError> {
+    if is_number(text) {
+        return text.parse().map(bare).map_err(|_| DurationError::TooLong);
+    }
+    parse(text)
 }
 
-/// `None` unless the decimal number makes whole milliseconds.
-fn exact_millis(number: &str, unit: Unit) -> Option<u64> {
-    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-    let divisor = 10_u64.checked_pow(fraction.len().try_into().ok()?)?;
-    let scaled = format!("{whole}{fraction}").parse::<u64>().ok()?.checked_mul(unit.millis())?;
-    scaled.is_multiple_of(divisor).then_some(scaled / divisor)
+fn is_number(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-/// Writes a duration in the largest unit that is exact, so that [`parse`] reads it back.
+/// Whether the text has the form that [`format`] writes: digits, and one short unit.
+pub fn has_one_unit(text: &str) -> bool {
+    UNITS.iter().any(|(suffix, _)| text.strip_suffix(suffix).is_some_and(is_number))
+}
+
+/// Writes a duration in the largest unit that is exact. Keys in the store have this form.
 pub fn format(duration: Duration) -> String {
     let millis = duration.as_millis();
-    let is_exact = |unit: &Unit| millis > 0 && millis.is_multiple_of(unit.millis().into());
-    let unit = Unit::LARGEST_FIRST.into_iter().find(is_exact).unwrap_or(Unit::Second);
-    format!("{}{}", millis / u128::from(unit.millis()), unit.suffix())
+    match UNITS.iter().find(|(_, length)| millis > 0 && millis.is_multiple_of(*length)) {
+        Some((suffix, length)) => format!("{}{suffix}", millis / length),
+        None => "0s".to_owned(),
+    }
 }
 
 #[cfg(test)]
@@ -153,34 +88,47 @@ mod tests {
     }
 
     #[test]
-    fn other_spellings_are_rewritten_with_one_unit() {
+    fn other_spellings_keep_their_meaning() {
         for (text, wanted) in [
             ("1h30m", "90m"),
-            ("5 min", "5m"),
+            (" 5 min ", "5m"),
             ("1.5h", "90m"),
+            (".5h", "30m"),
             ("2 days 1 hour", "49h"),
             ("1s 500ms", "1500ms"),
+            ("1 second 1 millisecond", "1001ms"),
+            ("250 milliseconds", "250ms"),
         ] {
-            assert_eq!(respell(text).as_deref(), Some(wanted), "{text}");
-        }
-        for text in ["", "5m", "5", "m", "1h30", "1m1h", "1m30m", "0.5ms", "1.2.3s", "5M", "-1h"] {
-            assert_eq!(respell(text), None, "{text}");
+            assert_eq!(parse(text).map(format).as_deref(), Ok(wanted), "{text}");
         }
     }
 
     #[test]
     fn bare_number_needs_a_default_unit() {
-        assert_eq!(parse("60"), Err(DurationError::Malformed));
-        assert_eq!(parse_or("60", Unit::Millisecond), parse("60ms"));
-        assert_eq!(parse_or("60s", Unit::Millisecond), parse("1m"));
+        for text in ["60", "0"] {
+            assert_eq!(parse(text), Err(DurationError::Malformed));
+        }
+        assert_eq!(parse_or("60", Duration::from_millis), parse("60ms"));
+        assert_eq!(parse_or("60s", Duration::from_millis), parse("1m"));
+    }
+
+    #[test]
+    fn months_and_years_are_rejected() {
+        for text in ["5M", "1h5M", "1 month", "2months", "1y", "1 yr", "2 years 1 day"] {
+            assert_eq!(parse(text), Err(DurationError::Malformed), "{text}");
+        }
     }
 
     #[test]
     fn malformed_and_huge_durations_are_rejected() {
-        for text in ["", "h", "2w", "-1h", "1.5h", "1h30m", "5 m", "é"] {
-            assert_eq!(parse_or(text, Unit::Second), Err(DurationError::Malformed), "{text}");
+        for text in ["", "h", "-1h", "+5", "1h30", "0.5ms", "1.2.3s", "5us", "é"] {
+            assert_eq!(
+                parse_or(text, Duration::from_secs),
+                Err(DurationError::Malformed),
+                "{text}"
+            );
         }
-        for text in ["99999999999999999999s", "9999999999999999999d"] {
+        for text in ["9999999999999999999d", "18446744073709551615s 1000ms"] {
             assert_eq!(parse(text), Err(DurationError::TooLong));
         }
     }

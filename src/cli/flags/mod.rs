@@ -18,7 +18,7 @@ use clap::Arg;
 use clap::builder::ValueParser;
 
 use crate::fleet::CommandError;
-use quorate_base::duration::{self, DurationError, Unit};
+use quorate_base::duration::{self, DurationError};
 use quorate_base::ident::shown;
 use quorate_exchange::deploy::SITE_FILE;
 
@@ -86,16 +86,13 @@ pub(super) fn seconds(range: impl RangeBounds<u64>) -> ValueParser {
 
 /// Reads a duration whose bare number counts seconds, and rounds it up to whole seconds.
 pub(super) fn parse_seconds(text: &str) -> Result<u32, DurationError> {
-    parse(text, Unit::Second).map(whole_seconds)
+    duration::parse_or(text, Duration::from_secs).map(whole_seconds)
 }
 
 /// Reads a duration whose bare number counts milliseconds.
 pub(super) fn parse_millis(text: &str) -> Result<u32, DurationError> {
-    parse(text, Unit::Millisecond)?.as_millis().try_into().map_err(|_| DurationError::TooLong)
-}
-
-fn parse(text: &str, bare: Unit) -> Result<Duration, DurationError> {
-    duration::parse_or(duration::respell(text).as_deref().unwrap_or(text), bare)
+    let time = duration::parse_or(text, Duration::from_millis)?;
+    time.as_millis().try_into().map_err(|_| DurationError::TooLong)
 }
 
 /// Rounds up. The result is at most 136 years, so it can be added to any instant.

@@ -14,9 +14,9 @@ pub enum Lifetime {
     For(u64),
 }
 
-/// Parses a duration such as `10m`: digits and one of `s`, `m`, `h` and `d`. Returns seconds.
+/// Parses a duration of whole seconds, such as `10m`. Returns seconds.
 pub fn seconds(text: &str) -> Option<u64> {
-    duration(text).filter(|_| !text.ends_with("ms")).map(|time| time.as_secs())
+    duration(text).filter(|time| time.subsec_nanos() == 0).map(|time| time.as_secs())
 }
 
 /// Parses a duration as [`seconds`] does, but also accepts milliseconds, such as `300ms`.

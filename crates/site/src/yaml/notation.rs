@@ -26,7 +26,7 @@ pub(super) fn field(field: &FieldDef, node: &Node, sink: &mut Findings) -> Optio
         (Notation::Seconds, _) => return time(name, node, Counts::Seconds, sink).map(Value::Int),
         (Notation::Duration, _) => {
             let text = scalar::text(name, node, sink)?;
-            return Some(Value::Str(duration_text(&text)));
+            return Some(Value::Str(with_one_unit(text)));
         }
         (Notation::Joined(separator), Data::List(_)) => {
             return Some(Value::Str(expect::texts(name, node, sink)?.join(separator)));
@@ -98,14 +98,18 @@ fn options(items: Vec<&str>) -> Option<Value> {
     Some(Value::Map(map))
 }
 
-/// The text of a duration with one unit. Any other text stays as it is.
-pub(crate) fn duration_text(text: &str) -> String {
-    duration::respell(text).unwrap_or_else(|| text.to_owned())
+/// The text of a duration with one unit. Any other text stays as it is, even `60s`: the state of a
+/// host has these texts, and another one would count as a change.
+fn with_one_unit(text: String) -> String {
+    match duration::parse(&text) {
+        Ok(time) if !duration::has_one_unit(&text) => duration::format(time),
+        _ => text,
+    }
 }
 
 /// Reads a bare number, or converts a duration to such a number.
 pub(crate) fn time(name: &str, node: &Node, counts: Counts, sink: &mut Findings) -> Option<i64> {
-    let text = &duration_text(node.text().unwrap_or_default());
+    let text = node.text().unwrap_or_default();
     // A number with a mistake, such as `08`, has a hint of its own.
     if scalar::whole(text) != Err(None) {
         return scalar::integer(name, node, sink);

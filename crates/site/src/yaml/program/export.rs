@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::yaml::findings::Findings;
 use crate::yaml::rules::{select, setting};
 use crate::yaml::tree::node::{Data, Entry, Node};
-use crate::yaml::{expect, notation, scalar};
+use crate::yaml::{expect, scalar};
 use quorate_base::diag::{Diagnostic, Span};
 use quorate_base::ident::HostName;
 use quorate_base::spec::rule::Lifetime;
@@ -100,11 +100,7 @@ pub(crate) fn says_ready(entries: &[Entry]) -> Option<Span> {
 /// published).
 fn time(name: &str, value: &Node, terms: &mut Terms, sink: &mut Findings) {
     let Some(text) = scalar::text(name, value, sink) else { return };
-    let (words, help) = match (
-        name,
-        Lifetime::parse(&notation::duration_text(&text)),
-        text.as_str(),
-    ) {
+    let (words, help) = match (name, Lifetime::parse(&text), text.as_str()) {
         ("lifetime", Some(lifetime), _) => return terms.lifetime = lifetime,
         ("lifetime", None, _) => (
             "`session`, `permanent` or a duration",

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use crate::yaml::findings::Findings;
+use crate::yaml::scalar;
 use crate::yaml::tree::node::{Data, Entry, Node};
-use crate::yaml::{notation, scalar};
 use quorate_base::diag::Diagnostic;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::HealthTerms;
@@ -54,7 +54,7 @@ fn resource(key: &str, kinds: [&str; 2], value: &Node, sink: &mut Findings) -> O
 
 fn time(Entry { key, value }: &Entry, sink: &mut Findings) -> Option<Duration> {
     let text = scalar::text(&key.text, value, sink)?;
-    let time = duration(&notation::duration_text(&text)).filter(|time| *time <= LONGEST_WAIT);
+    let time = duration(&text).filter(|time| *time <= LONGEST_WAIT);
     if time.is_none() {
         let message = format!("`{}` must be a duration of at most 1h, not `{text}`", key.text);
         sink.add(

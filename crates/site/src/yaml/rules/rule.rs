@@ -9,7 +9,7 @@ use super::{select, setting};
 use crate::yaml::findings::Findings;
 use crate::yaml::program::{export, meta};
 use crate::yaml::tree::node::{Data, Entry, Key, Node};
-use crate::yaml::{expect, notation, rules, scalar};
+use crate::yaml::{expect, rules, scalar};
 use quorate_base::diag::{Diagnostic, Span, suggest};
 use quorate_base::ident::{ResourceId, listed};
 use quorate_base::spec::rule::{
@@ -406,7 +406,7 @@ impl<'a> Reader<'a> {
     fn shrinking(&mut self, key: &str, value: &Node, expect: &mut Expect) {
         let Some(text) = scalar::text(key, value, self.sink) else { return };
         if key == "hold" {
-            expect.hold = seconds(&notation::duration_text(&text));
+            expect.hold = seconds(&text);
             if expect.hold.is_none() {
                 self.say(
                     value.span,
@@ -492,7 +492,7 @@ impl<'a> Reader<'a> {
             };
             let text = scalar::text(&key.text, value, self.sink)?;
             let good = |found: &Duration| !found.is_zero() && *found <= Wait::MAX;
-            *place = duration(&notation::duration_text(&text)).filter(good);
+            *place = duration(&text).filter(good);
             if place.is_none() {
                 let what = "a duration such as `300ms`, at most `1h`";
                 self.say(value.span, format!("`{}` must be {what}, not `{text}`", key.text));
