@@ -126,9 +126,9 @@ static ALL: [Hostile; 21] = [
         said: "line 2 is not UTF-8",
     },
     Hostile {
-        name: "UTF-16",
-        make: |path| write(path, b"\xff\xfeg\0r\0a\0p\0h\0:\0 \0g\0\n\0"),
-        said: "line 1 is not UTF-8",
+        name: "broken UTF-16",
+        make: |path| write(path, b"\xff\xfeg\0r\0a\0p\0h\0:\0 \0g\0\n\0\0\xd8"),
+        said: "line 2 is not UTF-8",
     },
     Hostile {
         name: "a pipe",

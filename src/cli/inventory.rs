@@ -80,7 +80,7 @@ fn hosts_of(rows: Vec<Row>) -> Result<Vec<Listed>, String> {
 /// Reads a file with the output of `quorate host list --json`.
 pub(super) fn of_file(path: &Path) -> Result<Vec<Listed>, String> {
     let text = read::read(path)?;
-    let document = serde_json::from_str::<Document>(text.trim_start_matches('\u{feff}'));
+    let document = serde_json::from_str::<Document>(&text);
     let hosts = document.map_err(|why| why.to_string()).and_then(|it| hosts_of(it.hosts));
     hosts.map_err(|why| {
         format!("cannot use {}: {why}; create it with `quorate host list --json`", path.display())

@@ -7,8 +7,8 @@ use super::CommandError;
 use super::progress::say;
 use super::ssh::{Destination, Input, Session};
 use crate::installation::PROGRAM;
+use quorate_base::text;
 use quorate_cluster::etcd::snapshot::{Check, Snapshot};
-use quorate_cluster::report::text::bytes;
 
 /// Replaces `file` only with a complete snapshot. Only its owner can read the new file.
 pub(crate) async fn fetch(server: &Destination, file: &Path) -> Result<Snapshot, CommandError> {
@@ -27,7 +27,7 @@ pub(crate) async fn fetch(server: &Destination, file: &Path) -> Result<Snapshot,
     let answer = session.must(what, &save, Input::None).await?;
     let saved: Snapshot = serde_json::from_str(&answer).map_err(|_| CommandError::unexpected())?;
 
-    say(&server.host, &format!("downloading {}", bytes(saved.bytes)));
+    say(&server.host, &format!("downloading {}", text::size(saved.bytes)));
     let mut check = Check::default();
     let take = |piece: &[u8]| {
         check.take(piece);

@@ -24,3 +24,4 @@ pub mod spec;
 pub mod state_file;
 pub mod store;
 pub mod task;
+pub mod text;

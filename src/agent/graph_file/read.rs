@@ -20,6 +20,7 @@ use quorate_base::diag::{self, Diagnostic, Severity, Sources};
 use quorate_base::ident::HostName;
 use quorate_base::secrets::age;
 use quorate_base::spec::CollectRule;
+use quorate_base::text::decode;
 use quorate_exchange::deploy::{Directory, RunningDeploy};
 use quorate_resources::graph::{PathOf, Program, ResourceSpec};
 use quorate_site::expand::{self, Reading, Roles};
@@ -143,7 +144,7 @@ pub(crate) fn of_directory(
     });
     let (mut source, warnings) = match found {
         Some((path, bytes)) => {
-            let text = text(path, bytes.to_vec()).map_err(FileRefused::new)?;
+            let text = text(path, bytes).map_err(FileRefused::new)?;
             parse_with(path, text, path_of, Destination::Log)?
         }
         None => (ParsedFile::empty(), String::new()),
@@ -451,7 +452,7 @@ fn read_stream(path: &Path) -> Result<String, String> {
             .and_then(|file| file.take(limit.saturating_add(1)).read_to_end(&mut bytes)),
     };
     read.map_err(|failure| format!("cannot read {name}: {failure}"))?;
-    text(path, bytes)
+    text(path, &bytes)
 }
 
 /// Reads a graph file, up to the size limit. The error is a sentence that begins with the file's
@@ -463,7 +464,7 @@ pub fn read(path: &Path) -> Result<String, String> {
     if is_stream(path) {
         return read_stream(path);
     }
-    text(path, read_file(path)?)
+    text(path, &read_file(path)?)
 }
 
 /// Reads a regular file, up to the size limit of a graph file.
@@ -486,7 +487,7 @@ pub(super) fn read_file(path: &Path) -> Result<Vec<u8>, String> {
     let about = file.metadata().map_err(|failure| cannot(&failure))?;
     regular(&about).map_err(refused)?;
     let limit = u64::try_from(TEXT_BYTES_MAX).unwrap_or(u64::MAX);
-    let mut bytes = Vec::with_capacity(room(about.len().min(limit)));
+    let mut bytes = Vec::with_capacity(usize::try_from(about.len().min(limit)).unwrap_or(0));
     if about.len() <= limit {
         // Limit the read too, since the file may have grown after the size check.
         let read = file.take(limit.saturating_add(1)).read_to_end(&mut bytes);
@@ -504,23 +505,13 @@ fn too_large(path: &Path) -> String {
     )
 }
 
-/// Converts the content of a graph file to text. Rejects oversized files and invalid UTF-8.
-pub(crate) fn text(path: &Path, bytes: Vec<u8>) -> Result<String, String> {
-    let cannot = |why: &str| format!("cannot read {}: {why}", path.display());
+/// Converts the content of a graph file to text. Rejects oversized files and invalid bytes.
+pub(crate) fn text(path: &Path, bytes: &[u8]) -> Result<String, String> {
     if bytes.len() > TEXT_BYTES_MAX {
         return Err(too_large(path));
     }
-    String::from_utf8(bytes).map_err(|error| {
-        let good = &error.as_bytes()[..error.utf8_error().valid_up_to()];
-        let line = 1 + good.iter().filter(|byte| **byte == b'\n').count();
-        cannot(&format!("line {line} is not UTF-8 text; save the file as UTF-8"))
-    })
-}
-
-/// The buffer size for a file of this length. The extra space lets a read detect the end of the
-/// file.
-fn room(length: u64) -> usize {
-    usize::try_from(length).unwrap_or(0).saturating_add(32)
+    let text = decode(bytes).map_err(|why| format!("cannot read {}: {why}", path.display()))?;
+    Ok(text.into_owned())
 }
 
 /// Names the file type for an error message. Returns `None` for a regular file.
@@ -574,6 +565,5 @@ mod tests {
             panic!("the change was not detected")
         };
         assert_eq!(new.text, one("b"));
-        assert_eq!(new.text.capacity(), new.text.len() + 32, "the buffer is not oversized");
     }
 }

@@ -13,9 +13,9 @@ use crate::fleet::backup;
 use crate::fleet::connection::block_on;
 use crate::fleet::progress::interruptible;
 use crate::fleet::ssh::Destination;
+use quorate_base::text;
 use quorate_cluster::etcd::snapshot::{ASKED, Snapshot};
 use quorate_cluster::recovery::Recovery;
-use quorate_cluster::report::text::bytes;
 use quorate_cluster::requests::{Answer, Request};
 use quorate_cluster::runtime::etcd::snapshots;
 use quorate_cluster::time;
@@ -142,7 +142,7 @@ fn save(args: &Common) -> CommandResult {
 fn show(saved: &Snapshot, json: bool) -> CommandResult {
     match json {
         true => Completed::json(saved),
-        false => Ok(Completed::text(format!("{} ({})\n", saved.file, bytes(saved.bytes)))),
+        false => Ok(Completed::text(format!("{} ({})\n", saved.file, text::size(saved.bytes)))),
     }
 }
 
@@ -162,6 +162,6 @@ fn list(args: &Common) -> CommandResult {
 fn line(one: &Snapshot) -> String {
     let state = if one.whole { "complete" } else { "DAMAGED" };
     let why = if one.why == ASKED { "manual" } else { one.why.as_str() };
-    let (at, size) = (time::date(one.at), bytes(one.bytes));
+    let (at, size) = (time::date(one.at), text::size(one.bytes));
     format!("{at}  {size:>8}  {state}  {why}  {}\n", one.file)
 }

@@ -12,8 +12,8 @@ use crate::fleet::connection::block_on;
 use crate::fleet::progress::{interruptible, line, say, warn};
 use crate::installation::identity;
 use quorate_base::ident::counted;
+use quorate_base::text;
 use quorate_cluster::etcd::database::Alarm;
-use quorate_cluster::report::text::bytes;
 use quorate_cluster::restore::Rehearsed;
 use quorate_cluster::runtime::QUOTA;
 use quorate_cluster::runtime::etcd::{process, snapshots};
@@ -113,7 +113,7 @@ fn describe(file: &Path, found: &Rehearsed) -> String {
     let saved_by = found.saved_by.as_deref().unwrap_or("an unknown version");
     let voters = counted(usize::from(found.desired), "voter");
     [
-        line("file", &format!("{} ({})", file.display(), bytes(found.bytes))),
+        line("file", &format!("{} ({})", file.display(), text::size(found.bytes))),
         line("cluster", &format!("{}, for {voters}", found.cluster)),
         line("etcd", &format!("saved by {saved_by}, restored by {}", found.restored_by)),
         line("alarms", if alarms.is_empty() { "none" } else { &alarms }),

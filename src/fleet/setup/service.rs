@@ -41,13 +41,14 @@ pub(super) async fn own_graph() -> Result<Option<String>, CommandError> {
         return Ok(Some(format!("{file} sets the command of the service")));
     }
     let (path, _) = GRAPH;
-    let Ok(text) = fs::read_to_string(path) else { return Ok(None) };
+    let Ok(bytes) = fs::read(path) else { return Ok(None) };
+    let Ok(text) = quorate_base::text::decode(&bytes) else { return Ok(None) };
     Ok(content_of_graph(&text).map(|content| format!("{path} {content}")))
 }
 
 /// Says what a graph file has, unless it has nothing that a deploy would replace.
 fn content_of_graph(text: &str) -> Option<&'static str> {
-    if text.trim_start_matches('\u{feff}').lines().all(declares_nothing) {
+    if text.lines().all(declares_nothing) {
         return None;
     }
     if quorate_site::expand::is_site(text) {
@@ -150,8 +151,7 @@ mod tests {
     #[test]
     fn emptied_graph_file_is_no_obstacle() {
         let site = "language: 3\ngraph: site\nresources:\n  file: []\nroles: # none\n";
-        for text in ["", "\n", "\u{feff} \r\n", "# a: b\n", "---\n", "--- {}\n...\n", site, GRAPH.1]
-        {
+        for text in ["", "\n", " \r\n", "# a: b\n", "---\n", "--- {}\n...\n", site, GRAPH.1] {
             assert_eq!(content_of_graph(text), None, "{text:?}");
         }
     }

@@ -364,7 +364,7 @@ fn unknown_size_and_downtime_are_not_shown_as_zero() {
     *down = MemberReport { up: false, leader: false, since: 0, health: None, ..down.clone() };
 
     let text = text::render(&report);
-    assert!(!text.contains("0 B") && text.contains(" down  "), "{text}");
+    assert!(!text.contains("0 bytes") && text.contains(" down  "), "{text}");
 }
 
 #[test]

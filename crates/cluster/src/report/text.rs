@@ -135,7 +135,9 @@ fn row(host: &HostReport, report: &Report, cluster: &Cluster) -> [String; 8] {
             .filter(|version| !version.is_empty())
             .or_else(|| agent.and_then(|one| one.etcd.clone()))
             .unwrap_or_else(none),
-        health.filter(|one| one.db_bytes > 0).map_or_else(none, |one| bytes(one.db_bytes)),
+        health
+            .filter(|one| one.db_bytes > 0)
+            .map_or_else(none, |one| quorate_base::text::size(one.db_bytes)),
         agent.map_or_else(
             || gone.to_owned(),
             |one| format!("{}, {}", one.version, time::ago(one.started, report.at)),
@@ -153,15 +155,6 @@ fn state(host: &HostReport, report: &Report) -> String {
         Some(one) if one.health.is_some() => "no leader".to_owned(),
         Some(one) if one.since == 0 => "down".to_owned(),
         Some(one) => format!("down {}", time::ago(one.since, report.at)),
-    }
-}
-
-/// Formats a size in B, KiB, MiB or GiB.
-pub fn bytes(n: u64) -> String {
-    const UNITS: [(u64, &str); 3] = [(1 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB")];
-    match UNITS.iter().find(|(size, _)| n >= *size) {
-        Some((size, unit)) => format!("{} {unit}", n / size),
-        None => format!("{n} B"),
     }
 }
 

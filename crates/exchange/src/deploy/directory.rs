@@ -277,12 +277,7 @@ pub(super) fn digest(bytes: &[u8]) -> String {
 /// Displays the number of files and their total size.
 impl fmt::Display for Directory {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let size = self.size();
-        let size = match size {
-            0..1024 => counted(size, "byte"),
-            1024..1_048_576 => format!("{} KiB", (size + (1 << 9)) >> 10),
-            _ => format!("{} MiB", (size + (1 << 19)) >> 20),
-        };
+        let size = quorate_base::text::size(self.size() as u64);
         write!(f, "{}, {size}", counted(self.files.len(), "file"))
     }
 }

@@ -68,8 +68,8 @@ impl Files for DeployedFiles {
 impl Directory {
     /// The name and the text of a graph file, if it is a site.
     pub fn site<'n>(&self, name: &'n str) -> Option<(&'n str, String)> {
-        let text = std::str::from_utf8(self.read(name)?).ok()?;
-        is_site(text).then(|| (name, text.to_owned()))
+        let text = quorate_base::text::decode(self.read(name)?).ok()?;
+        is_site(&text).then(|| (name, text.into_owned()))
     }
 
     /// The addresses of all files and directories. A site can name any of them later, when a label

@@ -143,7 +143,7 @@ impl Parts {
         let names: BTreeSet<&str> =
             hosts.iter().filter_map(|host| directory.graph_file(host)).collect();
         for name in names {
-            let bytes = directory.read(name).unwrap_or_default().to_vec();
+            let bytes = directory.read(name).unwrap_or_default();
             let (sources, program, findings) = match read::text(Path::new(name), bytes) {
                 Ok(text) if is_site(&text) => {
                     let reading = Source::read(name, text, site_files.clone(), Roles::Used);

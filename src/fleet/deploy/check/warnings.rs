@@ -224,12 +224,11 @@ fn stored_secrets(parts: &Parts, unused: &[&str], private: &BTreeSet<String>) ->
 
 /// Warns if an unused file looks like a graph file.
 fn unused_graph(parts: &Parts, path: &str, known: &Known) -> Option<String> {
-    let text = std::str::from_utf8(parts.directory.read(path)?).ok()?;
+    let text = quorate_base::text::decode(parts.directory.read(path)?).ok()?;
     let name = path.rsplit('/').next()?.to_lowercase();
     let host = host_named(&name, known);
     let is_yaml = name.contains(".yaml") || name.contains(".yml");
     let is_start = |line: &str| {
-        let line = line.trim_start_matches('\u{feff}');
         let line = line.strip_prefix('{').map_or(line, str::trim_start).replace('"', "");
         ["graph:", "resources:", "collect:"].iter().any(|start| line.starts_with(start))
     };

@@ -107,12 +107,13 @@ fn patterns(folder: &Path, file: &Path) -> (Option<Rc<Gitignore>>, Option<ignore
     }
     let mut builder = GitignoreBuilder::new(folder);
     // The library would stop at the first line that is not UTF-8, even if it is a comment.
-    let text = match std::fs::read(file) {
-        Ok(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
+    let bytes = match std::fs::read(file) {
+        Ok(bytes) => bytes,
         Err(why) => return (None, Some(why.into())),
     };
+    let text = quorate_base::text::decode(&bytes).unwrap_or_else(|invalid| invalid.lossy.into());
     let mut error = text.contains('\0').then(|| io::Error::other("save it as UTF-8").into());
-    for line in text.trim_start_matches('\u{feff}').lines() {
+    for line in text.lines() {
         error = error.or(builder.add_line(None, line).err());
     }
     match builder.build() {

@@ -140,7 +140,8 @@ pub(crate) fn read<'a>(
         }
     }
     let is_site = |file: &SourceFile| {
-        !file.path.contains('/') && str::from_utf8(&file.bytes).is_ok_and(expand::is_site)
+        !file.path.contains('/')
+            && quorate_base::text::decode(&file.bytes).is_ok_and(|text| expand::is_site(&text))
     };
     if files.iter().any(is_site) {
         let keys = files.iter().filter(|file| has_age_key(&file.bytes));

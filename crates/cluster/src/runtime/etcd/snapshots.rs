@@ -10,11 +10,11 @@ use std::time::{Duration, Instant};
 
 use crate::etcd::database::Database;
 use crate::etcd::snapshot::{self, Check, Origin, RESERVE, Snapshot};
-use crate::report::text::bytes;
 use crate::runtime::{Context, now_seconds};
 use crate::topology::status::Role;
 use quorate_base::collections::OrderBy as _;
 use quorate_base::ident::counted;
+use quorate_base::text;
 
 /// The name of the snapshot directory in the state directory.
 const FOLDER: &str = "snapshots";
@@ -66,7 +66,7 @@ fn spare_etcd(agent: &Context) {
     let least = usize::from(free >= RESERVE / 2);
     let gone = make_room(&folder, RESERVE.saturating_sub(free), least);
     if !gone.is_empty() {
-        let (folder, free) = (folder.display(), bytes(free));
+        let (folder, free) = (folder.display(), text::size(free));
         tracing::warn!(
             snapshots = %gone.join(", "),
             "only {free} of disk space is left for etcd; removed {} from {folder}",
@@ -159,9 +159,9 @@ async fn has_room(agent: &Context, url: &str, folder: &Path) -> Result<(), Strin
             Err(format!(
                 "another {} must be free in {} (existing snapshots use {}); remove old snapshots \
                  or other files",
-                bytes(missing),
+                text::size(missing),
                 folder.display(),
-                bytes(taken)
+                text::size(taken)
             ))
         }
     }

@@ -8,10 +8,12 @@ use tokio_rustls::rustls::Error;
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::sign::CertifiedKey;
+use zeroize::Zeroizing;
 
 use super::check::{self, Fault};
 use crate::tls::lifetime::Validity;
 use crate::tls::{Files, Secret, TlsError, Trust};
+use quorate_base::text::decode;
 
 /// The names of the flags for a certificate file, a key file and a CA file.
 #[derive(Clone, Copy)]
@@ -128,28 +130,14 @@ fn refusal(flags: Flags, trust: &Trust, cert: &Path, name: &str, fault: Fault) -
 /// The text of a file.
 fn text(flag: &'static str, file: &Path) -> Result<Secret, TlsError> {
     let bad = |why| TlsError::File { flag, file: file.to_owned(), why };
-    let bytes = std::fs::read(file).map_err(|error| bad(error.to_string()))?;
-    decode(bytes).ok_or_else(|| bad("it is not text".into()))
-}
-
-/// Reads UTF-8, or the UTF-16 that PowerShell writes. Drops a byte order mark.
-fn decode(bytes: Vec<u8>) -> Option<Secret> {
-    let mut text = match bytes.strip_prefix(b"\xff\xfe") {
-        Some(rest) => {
-            let units = rest.as_chunks().0.iter().map(|pair| u16::from_le_bytes(*pair));
-            char::decode_utf16(units).collect::<Result<_, _>>().ok()?
-        }
-        None => String::from_utf8(bytes).ok()?,
-    };
-    if text.starts_with('\u{feff}') {
-        text.remove(0);
-    }
-    Some(Secret::new(text))
+    let bytes = Zeroizing::new(std::fs::read(file).map_err(|error| bad(error.to_string()))?);
+    let text = decode(&bytes).map_err(|_| bad("it is not text".into()))?;
+    Ok(Secret::new(text.into_owned()))
 }
 
 /// The first line that is not empty.
 pub fn first_line(text: &str) -> Option<Secret> {
-    let mut lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
+    let mut lines = text.lines().map(str::trim);
     lines.find(|line| !line.is_empty()).map(Secret::from)
 }
 

@@ -120,8 +120,6 @@ const LIVE: &str = "live";
 /// Reads an exports document. Also reads the output of `quorate exports list --json`, but only if
 /// that command was run with a filter such as `--from`.
 pub fn parse(text: &str) -> Result<ExportsDocument, String> {
-    // Some editors write a byte order mark at the start.
-    let text = text.trim_start_matches('\u{feff}');
     let document = match serde_json::from_str::<Listed>(text) {
         Ok(listed) => listed.into(),
         Err(_) => serde_json::from_str::<Document>(text).map_err(|why| why.to_string())?,

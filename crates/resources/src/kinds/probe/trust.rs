@@ -103,8 +103,9 @@ fn read(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
     let file = file.ok_or_else(|| failed(io::ErrorKind::NotFound.into()))?;
     let mut bytes = Vec::new();
     file.take(FILE_BYTES_MAX).read_to_end(&mut bytes).map_err(failed)?;
-    let text = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes);
-    Ok(CertificateDer::pem_slice_iter(text).map_while(Result::ok).collect())
+    // The comments between certificates may have any encoding.
+    let text = quorate_base::text::decode(&bytes).unwrap_or_else(|invalid| invalid.lossy.into());
+    Ok(CertificateDer::pem_slice_iter(text.as_bytes()).map_while(Result::ok).collect())
 }
 
 #[derive(Debug)]
