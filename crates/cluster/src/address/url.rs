@@ -2,6 +2,8 @@
 
 use std::net::IpAddr;
 
+use hyper::http::uri::Authority;
+
 use crate::StartError;
 
 /// A parsed URL.
@@ -32,15 +34,20 @@ impl Url {
         if rest.contains(['/', '?', '#', '@', ',']) || rest.contains(char::is_whitespace) {
             return Err(bad("expected only a scheme, a host and a port, such as http://h1:2379"));
         }
-        let (host, port) = split_port(rest).ok_or_else(|| bad("the port is not a number"))?;
-        if host.is_empty() {
+        if rest.is_empty() || rest.starts_with(':') {
             return Err(bad("the host is missing"));
         }
-        let port = port.unwrap_or(default_port);
+        let authority: Authority = rest.parse().map_err(|_| bad("the host is not valid"))?;
+        let shown = authority.host();
+        let port = match authority.port_u16() {
+            Some(port) => port,
+            None if shown == rest => default_port,
+            None => return Err(bad("the port is not a number")),
+        };
         if port == 0 {
             return Err(bad("port 0 cannot be advertised"));
         }
-        let shown = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
+        let host = shown.trim_matches(['[', ']']);
         let scheme = if tls { "https" } else { "http" };
         Ok(Url { text: format!("{scheme}://{shown}:{port}"), host: host.into(), port, tls })
     }
@@ -59,21 +66,6 @@ impl Url {
     }
 }
 
-/// Splits a text into host and port. Returns `None` if the text after the colon is not a port.
-fn split_port(text: &str) -> Option<(&str, Option<u16>)> {
-    if let Some(rest) = text.strip_prefix('[') {
-        let (host, after) = rest.split_once(']')?;
-        return match after.strip_prefix(':') {
-            Some(port) => Some((host, Some(port.parse().ok()?))),
-            None => after.is_empty().then_some((host, None)),
-        };
-    }
-    match text.split_once(':') {
-        Some((host, port)) => Some((host, Some(port.parse().ok()?))),
-        None => Some((text, None)),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -86,6 +78,10 @@ mod tests {
             ("http://h1/", Some(("h1", 2379, "http://h1:2379"))),
             ("[::1]:5", Some(("::1", 5, "http://[::1]:5"))),
             ("https://h1:1", Some(("h1", 1, "https://h1:1"))),
+            ("[fe80::1%eth0]", Some(("fe80::1%eth0", 2379, "http://[fe80::1%eth0]:2379"))),
+            ("my_host:5", Some(("my_host", 5, "http://my_host:5"))),
+            ("fd00::1", None),
+            ("[::1]x", None),
             ("ftp://h1", None),
             ("http://h1:x", None),
             ("http://h1:99999", None),

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use hyper_util::client::proxy::matcher::Matcher;
 use tokio_rustls::rustls::crypto::CryptoProvider;
 use ureq::http::{Response, Uri};
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
@@ -63,8 +64,8 @@ pub(super) fn download(first: &Uri) -> Result<(Response<Body>, Hop), String> {
 
     let mut hop = Hop::first(first);
     loop {
-        let (variable, proxy) = route::proxy(&hop.url, |name| std::env::var(name).ok()).unzip();
-        let error = match client.get(&hop.url).config().proxy(proxy).build().call() {
+        let proxy = route::proxy(&hop.url, &Matcher::from_env());
+        let error = match client.get(&hop.url).config().proxy(proxy.clone()).build().call() {
             Ok(response) if response.status().as_u16() < 300 => return Ok((response, hop)),
             Ok(response) if response.status().is_redirection() => {
                 match hop.follow(first, &response) {
@@ -77,8 +78,8 @@ pub(super) fn download(first: &Uri) -> Result<(Response<Body>, Hop), String> {
         };
 
         let mut problem = explain(&error, Trust::Download);
-        if let Some(name) = variable {
-            problem = format!("through the proxy in `{name}`, {problem}, or `no_proxy`");
+        if let Some(proxy) = &proxy {
+            problem = format!("through {}, {problem}, or `no_proxy`", route::mention(proxy));
         }
         return Err(hop.locate(&problem));
     }

@@ -2,82 +2,52 @@
 
 use std::net::IpAddr;
 
-use percent_encoding::{AsciiSet, CONTROLS, percent_encode};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use hyper_util::client::proxy::matcher::Matcher;
+use percent_encoding::{CONTROLS, percent_encode};
 use ureq::http::Uri;
 use ureq::{Proxy, ProxyProtocol};
+use url::Url;
 
-/// What a server may leave unencoded in a redirect.
-const UNSAFE: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>').add(b'`');
-
-/// The proxy for a URL, with the name of its variable. As in curl, the variable of the URL's scheme
-/// comes first, and then `all_proxy`. The variable of the other scheme is the last choice.
-pub(crate) fn proxy(
-    url: &Uri,
-    variable: impl Fn(&str) -> Option<String>,
-) -> Option<(String, Proxy)> {
+/// The proxy that the variables name for a URL. The host's own loopback addresses have none.
+pub(crate) fn proxy(url: &Uri, variables: &Matcher) -> Option<Proxy> {
     let host = url.host()?.trim_matches(['[', ']']).trim_end_matches('.').to_ascii_lowercase();
-    let exempt = ["no_proxy", "NO_PROXY"].map(|name| variable(name).unwrap_or_default()).join(",");
-    let exempt = format!("localhost,127.0.0.0/8,::1,{}", exempt.to_ascii_lowercase());
-    if exempt.split([',', ' ', '\t']).any(|pattern| covers(pattern, &host)) {
+    let is_loopback = host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
+    if is_loopback || host.rsplit('.').next() == Some("localhost") {
         return None;
     }
-    let mut names = ["http_proxy", "all_proxy", "https_proxy"];
-    if url.scheme_str() == Some("https") {
-        names.reverse();
+
+    let chosen = variables.intercept(url)?;
+    let (scheme, host, port) = origin(chosen.uri())?;
+    let protocol = if scheme == "https" { ProxyProtocol::Https } else { ProxyProtocol::Http };
+    let mut proxy = Proxy::builder(protocol).host(&host).port(port);
+    // One library gives only the finished header, and the other takes only its parts.
+    if let Some(header) = chosen.basic_auth() {
+        let login = STANDARD.decode(header.as_bytes().strip_prefix(b"Basic ")?).ok()?;
+        let (user, password) = str::from_utf8(&login).ok()?.split_once(':')?;
+        proxy = proxy.username(user).password(password);
     }
-    names.into_iter().flat_map(|name| [name.to_owned(), name.to_uppercase()]).find_map(|name| {
-        let value = variable(&name).filter(|value| !value.trim().is_empty())?;
-        // Without a scheme, the library rejects a final slash, which curl accepts.
-        let scheme = if value.contains("://") { "" } else { "http://" };
-        let proxy = Proxy::new(&format!("{scheme}{}", value.trim())).ok()?;
-        matches!(proxy.protocol(), ProxyProtocol::Http | ProxyProtocol::Https)
-            .then_some((name, proxy))
-    })
+    proxy.build().ok()
 }
 
-/// Whether an entry of `no_proxy` names the host, its domain or its network.
-fn covers(pattern: &str, host: &str) -> bool {
-    let (network, prefix) = pattern.split_once('/').unwrap_or((pattern, ""));
-    let (common, bits) = match (network.trim_matches(['[', ']']).parse(), host.parse()) {
-        (Ok(IpAddr::V4(a)), Ok(IpAddr::V4(b))) => ((a.to_bits() ^ b.to_bits()).leading_zeros(), 32),
-        (Ok(IpAddr::V6(a)), Ok(IpAddr::V6(b))) => {
-            ((a.to_bits() ^ b.to_bits()).leading_zeros(), 128)
-        }
-        _ if let Some(end) = pattern.strip_prefix('*') => return host.ends_with(end),
-        _ if let Some(start) = pattern.strip_suffix('*') => return host.starts_with(start),
-        (_, Ok(_)) => return false,
-        _ => return format!(".{host}").ends_with(&format!(".{}", pattern.trim_matches('.'))),
-    };
-    common >= prefix.parse().unwrap_or(bits)
+/// Names a proxy in a message, without its login.
+pub(crate) fn mention(proxy: &Proxy) -> String {
+    format!("the proxy {}:{}", proxy.host(), proxy.port())
 }
 
-/// The URL that a redirect from `base` leads to (RFC 3986, 5.2). It gets the user and password of
-/// the `first` URL only if it has the same scheme, host and port.
+/// The URL that a redirect from `base` leads to. It gets the user and password of the `first` URL
+/// only if it has the same scheme, host and port.
 pub(super) fn redirected(first: &Uri, base: &Uri, location: &[u8]) -> Option<Uri> {
-    let location = location.trim_ascii().split(|byte| *byte == b'#').next()?;
-    let location = percent_encode(location, UNSAFE).to_string();
-    let scheme = base.scheme_str()?;
-    let root = format!("{scheme}://{}", base.authority()?);
-    let start = match location.as_bytes() {
-        _ if location.split(['/', '?']).next()?.ends_with(':') => String::new(),
-        [b'/', b'/', ..] => format!("{scheme}:"),
-        [b'/', ..] => root,
-        [] | [b'?', ..] => root + base.path(),
-        _ => root + &base.path()[..=base.path().rfind('/')?],
-    };
-    let next: Uri = (start + &location).parse().ok()?;
-    let mut segments = Vec::new();
-    for segment in next.path().split('/').skip(1).filter(|segment| *segment != ".") {
-        if segment == ".." {
-            segments.truncate(segments.len().saturating_sub(1))
-        } else {
-            segments.push(segment)
-        }
+    let [first, base] = [first, base].map(|url| Url::parse(&url.to_string()).ok());
+    let location = percent_encode(location.trim_ascii(), CONTROLS).to_string();
+    let (first, mut next) = (first?, base?.join(&location).ok()?);
+    if next.origin() == first.origin() && !next.authority().contains('@') {
+        next.set_username(first.username()).ok()?;
+        next.set_password(first.password()).ok()?;
     }
-    let inherits = origin(&next)? == origin(first)? && !next.authority()?.as_str().contains('@');
-    let authority = if inherits { first.authority() } else { next.authority() }?;
-    let query = next.query().map(|query| format!("?{query}")).unwrap_or_default();
-    format!("{}://{authority}/{}{query}", next.scheme_str()?, segments.join("/")).parse().ok()
+    next.set_fragment(None);
+    next.as_str().parse().ok().filter(|next| origin(next).is_some())
 }
 
 /// The scheme, the host and the port.
@@ -92,27 +62,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn variables_choose_the_proxy_as_in_curl() {
-        for (url, variables, chosen) in [
-            ("http://a.test", "http_proxy=p;https_proxy=p;ALL_PROXY=p", "http_proxy"),
-            ("http://a.test", "http_proxy=me:pw@p:3128/", "http_proxy"),
-            ("http://a.test", "http_proxy=;all_proxy=p", "all_proxy"),
-            ("https://a.test", "HTTP_PROXY=p", "HTTP_PROXY"),
-            ("http://b.A.test.", "http_proxy=p;no_proxy=x, a.test", ""),
-            ("http://a.test", "http_proxy=p;NO_PROXY=.a.test", ""),
-            ("http://ba.test", "http_proxy=p;no_proxy=a.test,", "http_proxy"),
-            ("http://10.1.2.3", "http_proxy=p;no_proxy=10.1.0.0/16", ""),
-            ("http://10.2.2.3", "http_proxy=p;no_proxy=10.1.0.0/16,2.3", "http_proxy"),
-            ("http://[fd00::1]", "http_proxy=p;no_proxy=fd00::/8", ""),
-            ("http://127.0.0.2", "http_proxy=p", ""),
-            ("http://a.test", "all_proxy=socks5://p", ""),
+    fn proxy_is_used_except_for_loopback_and_no_proxy() {
+        let variables = Matcher::builder().http("p:3128").no("a.test, 10.1.0.0/16").build();
+        for (url, has_proxy) in [
+            ("http://ba.test", true),
+            ("http://10.2.2.3", true),
+            ("http://b.A.test", false),
+            ("http://10.1.2.3", false),
+            ("http://127.0.0.2", false),
+            ("http://[::1]", false),
+            ("http://LocalHost:8", false),
         ] {
-            let variable = |name: &str| {
-                variables.split(';').find_map(|it| Some(it.strip_prefix(name)?[1..].to_owned()))
-            };
-            let found = proxy(&url.parse().unwrap(), variable).map(|(name, _)| name);
-            assert_eq!(found.unwrap_or_default(), chosen, "{url} {variables}");
+            let found = proxy(&url.parse().unwrap(), &variables).as_ref().map(mention);
+            assert_eq!(found.as_deref(), has_proxy.then_some("the proxy p:3128"), "{url}");
         }
+    }
+
+    #[test]
+    fn proxy_keeps_its_login() {
+        let variables = Matcher::builder().all("http://me:p%40w:d@p/").build();
+        let found = proxy(&"https://a.test".parse().unwrap(), &variables).unwrap();
+        assert_eq!((found.username(), found.password()), (Some("me"), Some("p@w:d")));
+        assert_eq!(mention(&found), "the proxy p:80");
     }
 
     #[test]

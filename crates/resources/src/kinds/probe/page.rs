@@ -15,7 +15,7 @@ use super::trust::{self, TrustedCertificates};
 use crate::kind::fields::Reader;
 use crate::kinds::file::download::parse_url;
 use crate::kinds::file::request::{Hop, explain};
-use crate::kinds::file::route::origin;
+use crate::kinds::file::route::{mention, origin};
 use crate::kinds::file::tls_failure::{self, Trust};
 use crate::machine::atomic_write::reason;
 use quorate_base::ident::shown_up_to;
@@ -33,7 +33,7 @@ const TOKEN_BYTES_MIN: usize = 6;
 const INCOMPLETE: &str = "its answer stalls or breaks off; for an endless answer, set `contains`";
 const OTHER_TEXT: &str = "its answer lacks the text in `contains`";
 
-type ChooseProxy = dyn Fn(&Uri, Duration) -> Option<(String, Proxy)> + Send + Sync;
+type ChooseProxy = dyn Fn(&Uri, Duration) -> Option<Proxy> + Send + Sync;
 
 /// The attempts of one wait share a client, because reading the certificates takes time.
 #[derive(Clone)]
@@ -111,7 +111,7 @@ impl Page {
             page: self,
             agent: trust::client(trusted, &self.url, self.headers.site_name()),
             hop: Hop::first(&self.url),
-            proxy_variable: None,
+            proxy_name: None,
             limit,
             if_stalled,
         };
@@ -164,31 +164,32 @@ struct Visit<'a> {
     agent: Agent,
     hop: Hop,
     /// Set if the last answer has come through a proxy.
-    proxy_variable: Option<String>,
+    proxy_name: Option<String>,
     limit: Duration,
     if_stalled: &'a mpsc::Sender<Unready>,
 }
 
 impl Visit<'_> {
     /// Sends the current request. If the proxy fails, the server may still answer without it.
-    fn ask(&mut self, proxy: Option<(String, Proxy)>) -> Result<Response<Body>, Unready> {
-        self.proxy_variable = None;
-        let Some((variable, proxy)) = proxy else {
+    fn ask(&mut self, proxy: Option<Proxy>) -> Result<Response<Body>, Unready> {
+        self.proxy_name = None;
+        let Some(proxy) = proxy else {
             return self.send(None).map_err(|error| self.unanswered(&error));
         };
 
-        let through = format!("through the proxy in `{variable}`");
+        let name = mention(&proxy);
+        let through = format!("through {name}");
         let fix = "check the proxy, or `no_proxy`";
         self.if_it_stalls(&format!("it does not answer {through}; {fix}"), false);
         let error = match self.send(Some(proxy)) {
             Ok(response) => {
-                self.proxy_variable = Some(variable);
+                self.proxy_name = Some(name);
                 return Ok(response);
             }
             Err(error) => error,
         };
         if proxy::finds_no_server(&error) {
-            let problem = format!("the proxy in `{variable}` cannot reach it; check `no_proxy`");
+            let problem = format!("{name} cannot reach it; check `no_proxy`");
             return Err(self.failure(&problem, self.hop.redirects.is_empty()));
         }
         if !proxy::has_failed(&error) {
@@ -197,9 +198,7 @@ impl Visit<'_> {
         }
 
         // A firewall may be all that keeps this host from the server, so that proves no absence.
-        let unknown = format!(
-            "the proxy in `{variable}` does not work, and there is no answer without it; {fix}"
-        );
+        let unknown = format!("{name} does not work, and there is no answer without it; {fix}");
         self.if_it_stalls(&unknown, false);
         self.send(None).map_err(|error| match tls_failure::inside(&error) {
             Some(_) => self.unanswered(&error),
@@ -269,12 +268,12 @@ impl Visit<'_> {
     }
 
     fn wrong_status(&self, status: u16, body: impl Read) -> Unready {
-        let server = match &self.proxy_variable {
-            Some(variable) => format!("the server or the proxy in `{variable}`"),
+        let server = match &self.proxy_name {
+            Some(name) => format!("the server or {name}"),
             None => "the server".to_owned(),
         };
         let problem = format!("{server} answered with status {status}");
-        let is_refusal_of_proxy = self.proxy_variable.is_some() && matches!(status, 403 | 407);
+        let is_refusal_of_proxy = self.proxy_name.is_some() && matches!(status, 403 | 407);
 
         // The status is the failure, even if the rest of the answer breaks off.
         self.if_it_stalls(&problem, !is_refusal_of_proxy);

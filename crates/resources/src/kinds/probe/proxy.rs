@@ -3,6 +3,7 @@
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
+use hyper_util::client::proxy::matcher::Matcher;
 use ureq::http::Uri;
 use ureq::unversioned::resolver::{DefaultResolver, Resolver};
 use ureq::unversioned::transport::NextTimeout;
@@ -11,17 +12,9 @@ use ureq::{Error, Proxy, Timeout};
 use crate::kinds::file::request::client_config;
 use crate::kinds::file::{route, tls_failure};
 
-/// The proxy for a URL, with the name of its variable. To find out whether a name is this host's
-/// own may take as long as `limit`.
-pub(super) fn choose(url: &Uri, limit: Duration) -> Option<(String, Proxy)> {
-    // A proxy for downloads from the internet seldom reaches the services beside this host.
-    let is_plain = url.scheme_str() == Some("http");
-    let chosen = route::proxy(url, |name| {
-        if is_plain && name.eq_ignore_ascii_case("https_proxy") {
-            return None;
-        }
-        std::env::var(name).ok()
-    })?;
+/// The proxy for a URL. To find out whether a name is this host's own may take as long as `limit`.
+pub(super) fn choose(url: &Uri, limit: Duration) -> Option<Proxy> {
+    let chosen = route::proxy(url, &Matcher::from_env())?;
 
     let timeout = NextTimeout { after: limit.into(), ..NextTimeout::default() };
     let addresses = DefaultResolver::default().resolve(url, &client_config(&[]), timeout);

@@ -64,9 +64,8 @@ fn fetch(url: &str, proxy: Option<SocketAddr>, fields: &[(&str, Value)]) -> Resu
     let fields: Fields =
         fields.iter().map(|(key, value)| ((*key).to_owned(), value.clone())).collect();
     let page = Page::read(url, &mut Reader::new(&fields)).unwrap();
-    let choose_proxy = Arc::new(move |_: &Uri, _| {
-        Some(("all_proxy".to_owned(), Proxy::new(&format!("http://{}", proxy?)).unwrap()))
-    });
+    let choose_proxy =
+        Arc::new(move |_: &Uri, _| Some(Proxy::new(&format!("http://{}", proxy?)).unwrap()));
     page.fetch(&HttpClient { choose_proxy, ..HttpClient::new() }, LIMIT, &mpsc::channel().0)
 }
 
@@ -156,7 +155,7 @@ fn only_a_working_proxy_shows_that_a_server_is_absent() {
         {
             let proxy = answer.map_or(address, |answer| server(&[answer]).0);
             let why = fetch(&format!("{scheme}://{address}/"), Some(proxy), &[]).unwrap_err();
-            assert!(why.to_string().contains("the proxy in `all_proxy`"), "{why}");
+            assert!(why.to_string().contains(&format!("the proxy {proxy}")), "{why}");
             assert_eq!(why.shows_absence(), shows_absence, "{scheme}: {why}");
         }
     }
