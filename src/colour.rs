@@ -1,8 +1,9 @@
 //! Colours for a terminal. Pipes, files and users with `NO_COLOR` get plain text.
 
 use std::fmt::Display;
-use std::io::{self, IsTerminal};
+use std::io;
 
+use anstream::{AutoStream, ColorChoice};
 use clap::builder::styling::{AnsiColor, Style};
 
 /// What a piece of output means.
@@ -36,19 +37,16 @@ impl Palette {
     pub(crate) const PLAIN: Palette = Palette { has_colour: false };
 
     pub(crate) fn stdout() -> Palette {
-        Palette::of(&io::stdout())
+        Palette::of(AutoStream::choice(&io::stdout()))
     }
 
     pub(crate) fn stderr() -> Palette {
-        Palette::of(&io::stderr())
+        Palette::of(AutoStream::choice(&io::stderr()))
     }
 
-    fn of(stream: &impl IsTerminal) -> Palette {
+    fn of(choice: ColorChoice) -> Palette {
         // The result of a unit test must not depend on the terminal in which it runs.
-        if cfg!(test) || std::env::var_os("NO_COLOR").is_some() {
-            return Palette::PLAIN;
-        }
-        Palette { has_colour: stream.is_terminal() }
+        Palette { has_colour: choice != ColorChoice::Never && !cfg!(test) }
     }
 
     pub(crate) fn has_colour(self) -> bool {

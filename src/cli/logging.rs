@@ -1,7 +1,7 @@
 //! Sets up the agent's log: its format, and the filter from `QUORATE_LOG`.
 
 use std::fmt;
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, Write};
 
 use clap::ValueEnum;
 use tracing::field::{Field, Visit};
@@ -11,6 +11,7 @@ use tracing_subscriber::fmt::FormatFields;
 use tracing_subscriber::fmt::format::{DefaultVisitor, Writer};
 
 use crate::agent;
+use crate::colour::Palette;
 use quorate_base::secrets;
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -27,14 +28,13 @@ pub(super) fn start(format: LogFormat) {
         text.split(',').find(|one| !one.trim().is_empty() && !is_directive(one.trim()))
     });
     let filter = filter(wanted.filter(|_| wrong.is_none()), format);
-    let colour = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
         // Do not panic if the reader of the log has closed the pipe.
         .log_internal_errors(false)
         .with_writer(agent::LogBuffer::default)
         .with_target(false)
-        .with_ansi(colour);
+        .with_ansi(Palette::stderr().has_colour());
     match format {
         LogFormat::Text => builder.fmt_fields(QuotedFields).init(),
         LogFormat::Json => builder

@@ -83,6 +83,7 @@ fn only_a_terminal_without_no_color_gets_colour() {
         let line = "\"$PROGRAM\" apply --local --prefix state site";
         let mut script = Command::new("script");
         script.args(["-qec", line, "/dev/null"]).env("PROGRAM", PROGRAM).current_dir(site.folder());
+        script.env("TERM", "xterm");
         script.env_remove("NO_COLOR").envs(no_color.map(|value| ("NO_COLOR", value)));
         Said::run(script.env("QUORATE_HOSTNAME", "h1")).exits(0).out
     };

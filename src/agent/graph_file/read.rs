@@ -15,6 +15,7 @@ use nix::fcntl::OFlag;
 
 use super::directory::{AskedPaths, read_mcl, read_site};
 use super::site::{self, LoadedSite, Secrets};
+use crate::colour::Palette;
 use quorate_base::collections::CollectMap as _;
 use quorate_base::diag::{self, Diagnostic, Severity, Sources};
 use quorate_base::ident::HostName;
@@ -69,7 +70,7 @@ impl Destination {
     pub(super) fn render(self, sources: &Sources, findings: &[Diagnostic]) -> String {
         match self {
             Destination::Stderr if std::io::stderr().is_terminal() => {
-                sources.render(findings, std::env::var_os("NO_COLOR").is_none())
+                sources.render(findings, Palette::stderr().has_colour())
             }
             Destination::Stderr | Destination::Log => sources.render_for_log(findings),
         }

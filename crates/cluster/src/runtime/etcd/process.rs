@@ -104,16 +104,10 @@ impl Program {
     /// Finds such a program. One beside etcd comes before those on `PATH`, because it has the same
     /// version.
     pub fn restore_tool(&self) -> Option<PathBuf> {
-        let search_path = std::env::var_os("PATH").unwrap_or_default();
-        let beside = self.path.parent().map(Path::to_path_buf);
-        for directory in beside.into_iter().chain(std::env::split_paths(&search_path)) {
-            for name in self.names_of_restore_tool() {
-                if directory.join(name).is_file() {
-                    return Some(directory.join(name));
-                }
-            }
-        }
-        None
+        let names = self.names_of_restore_tool();
+        let beside = names.iter().map(|name| self.path.with_file_name(name));
+        let mut candidates = beside.chain(names.iter().map(PathBuf::from));
+        candidates.find_map(|program| which::which(program).ok())
     }
 }
 
@@ -158,10 +152,8 @@ pub async fn find_in(
             Err(why) => Err(StartError::NoEtcd { why }),
         };
     }
-    let directories = std::env::split_paths(search_path).filter(|path| path != Path::new(""));
-    let on_path = directories.map(|directory| directory.join("etcd"));
-    let mut candidates = [PathBuf::from(OWN_ETCD)].into_iter().chain(on_path);
-    let Some(path) = candidates.find(|file| file.is_file()) else {
+    let find = |program| which::which_in_global(program, Some(search_path)).ok()?.next();
+    let Some(path) = find(OWN_ETCD).or_else(|| find("etcd")) else {
         return Ok(Found::Nothing("no etcd program was found on PATH".into()));
     };
     Ok(match examine(path, hurry).await? {

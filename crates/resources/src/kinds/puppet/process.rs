@@ -94,11 +94,10 @@ impl Base {
 
 /// The Ruby in the first line of `puppet`. Puppet's own packages have a wrapper beside their Ruby.
 fn ruby(given: Option<&Path>) -> Option<PathBuf> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let folders = std::env::split_paths(&path).chain(["/opt/puppetlabs/bin".into()]);
-    let found = folders.map(|folder| folder.join(given.unwrap_or("puppet".as_ref())));
-    let mut candidates = given.map(Path::to_owned).into_iter().chain(found);
-    let program = candidates.find(|path| path.is_file())?.canonicalize().ok()?;
+    let name = given.unwrap_or("puppet".as_ref());
+    let packaged = Path::new("/opt/puppetlabs/bin").join(name);
+    let program = which::which(name).or_else(|_| which::which(packaged)).ok()?;
+    let program = program.canonicalize().ok()?;
     let line = io::BufReader::new(File::open(&program).ok()?).lines().next()?.ok()?;
     let named = line.trim_start_matches("#!").split_whitespace().find(|word| word.contains("ruby"));
     named.map(PathBuf::from).or(Some(program.with_file_name("ruby")).filter(|path| path.exists()))

@@ -329,10 +329,10 @@ async fn finish_with(
 
 /// The path of a system tool. The directories for administrators are often not in `PATH`.
 pub fn find_tool(program: &str) -> Option<PathBuf> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let usual = ["/usr/sbin", "/usr/bin", "/sbin", "/bin"].map(PathBuf::from);
-    let directories = std::env::split_paths(&path).filter(|path| path.is_absolute()).chain(usual);
-    directories.map(|directory| directory.join(program)).find(|path| path.is_file())
+    let mut directories = std::env::var_os("PATH").unwrap_or_default();
+    directories.push(":/usr/sbin:/usr/bin:/sbin:/bin");
+    // A relative entry of `PATH` would let the working directory choose what runs as root.
+    which::which_in_global(program, Some(directories)).ok()?.find(|path| path.is_absolute())
 }
 
 /// The command for a system tool, such as `useradd`. Its output does not depend on the locale.
