@@ -6,10 +6,8 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::request::table;
-use crate::agent::executor::outcome::describe;
 use crate::colour::{Palette, Tone};
 use crate::protocol::status::{ResourceStatus, State, Status};
-use quorate_resources::kind::Outcome;
 
 /// A filter that limits which resources `quorate status` shows.
 #[derive(Clone, Debug, Default)]
@@ -75,13 +73,7 @@ pub(super) fn render(status: &Status, filter: &Filter, now_ms: u64) -> String {
         let from = names(&resource.from);
         let waits = names(&resource.blocked_by);
         let waits = (!waits.is_empty()).then(|| format!("waits for {waits}"));
-        let outcome = match &resource.outcome {
-            Some(text) if resource.state == State::WouldChange => {
-                describe(&Outcome::of_dry_run(text))
-            }
-            other => other.clone(),
-        };
-        let message = [&resource.error, &resource.note, &resource.warning, &outcome];
+        let message = [&resource.error, &resource.note, &resource.warning, &resource.outcome];
         let message =
             message.into_iter().find_map(Option::as_deref).map(replace_control_characters);
         let state = replace_control_characters(&or_dash(&resource.state));
@@ -161,7 +153,8 @@ mod tests {
         let status = json!({"resources": [
             {"id": "file[/a]", "state": "would-change", "outcome": "content written"}]});
         let table = render(&Status::from_json(&status), &Filter::default(), 0);
-        assert!(table.ends_with("file[/a]  content would be written\n"), "{table}");
+        let row = table.lines().last().unwrap();
+        assert!(row.starts_with("would-change") && row.ends_with("content written"), "{table}");
     }
 
     #[test]

@@ -65,7 +65,7 @@ fn each_spelling_of_a_dry_run_changes_nothing() {
     for (flag, variable) in [("--dry-run", "QUORATE_DRY_RUN"), ("--noop", "QUORATE_NOOP")] {
         let typed = Said::run(command(&site, line).arg(flag));
         for said in [typed, Said::run(command(&site, line).env(variable, "1"))] {
-            let log = said.exits(0).says("would be created").all();
+            let log = said.exits(0).says("would change: created").all();
             assert!(!log.contains("WARN"), "{log}");
         }
     }

@@ -36,7 +36,7 @@ fn noop_logs_a_planned_change_once() {
     std::fs::write(site.path("f"), "two").expect("a file");
     agent.status_where("it is looked at again", |now| waits(now) && since(now) != first);
     let log = agent.log();
-    assert_eq!(log.matches("content would be written").count(), 1, "{log}");
+    assert_eq!(log.matches("would change: content written").count(), 1, "{log}");
 }
 
 #[test]

@@ -41,7 +41,7 @@ impl LoggedResults {
             return ResultChange { new: true, works_again: false };
         };
         // If the previous run had the same error, do not log the error again. The same goes for a
-        // "would be changed" message, unless the resource has since been edited or refreshed.
+        // "would change" message, unless the resource has since been edited or refreshed.
         let same = result.is_err() || (generation == vertex.generation && !refreshed);
         ResultChange {
             new: !(same && before == *result),

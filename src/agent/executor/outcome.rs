@@ -18,49 +18,12 @@ use quorate_resources::kind::{
     self, GraphView, Hints, Outcome, Power, Replaced, Resource, Withheld, str_field,
 };
 
-/// Whether `word` can end the description of a step, as in `content written`.
-fn is_participle(word: &str) -> bool {
-    let is_regular = word.ends_with("ed") && word.bytes().all(|byte| byte.is_ascii_lowercase());
-    is_regular || ["held", "sent", "set", "written"].contains(&word)
-}
-
 /// Describes an outcome for the user. Returns `None` if nothing had to be changed.
-pub(crate) fn describe(outcome: &Outcome) -> Option<String> {
+pub(in crate::agent) fn describe(outcome: &Outcome) -> Option<String> {
     match outcome {
-        Outcome::WouldChange(what) => Some(planned(what)),
+        Outcome::WouldChange(what) => Some(format!("would change: {what}")),
         Outcome::Unchanged | Outcome::Changed(_) | Outcome::NotYet(_) => outcome.status_text(),
     }
-}
-
-/// Builds the text for a run that skipped its change, for example because of `--noop`.
-///
-/// If `what` is a list of steps, each step is reworded: `content written` becomes
-/// `content would be written`. Any other text gets the prefix `would be changed:`.
-fn planned(what: &str) -> String {
-    // Commas separate the steps, but a file name can contain a comma too. For example,
-    // `Smith, John.pdf created` splits into two parts. The part `Smith` has no verb such as
-    // `created`, so it is not reworded.
-    let parts: Vec<_> = what.split(", ").map(|part| planned_step(part).ok_or(part)).collect();
-    if parts.last().is_some_and(Result::is_err) {
-        return format!("would be changed: {what}");
-    }
-    let parts = parts.into_iter().map(|part| part.unwrap_or_else(str::to_owned));
-    parts.collect::<Vec<_>>().join(", ")
-}
-
-/// Turns `content written` into `content would be written`. `None` if the text has no known verb.
-fn planned_step(step: &str) -> Option<String> {
-    if let Some((subject, value)) = step.rsplit_once(" set to ") {
-        return Some(format!("{subject} would be set to {value}"));
-    }
-    if step.starts_with("removed with ") {
-        return Some(format!("would be {step}"));
-    }
-    if let Some((step, note)) = step.rsplit_once(" (").filter(|_| step.ends_with(')')) {
-        return Some(format!("{} ({note}", planned_step(step)?));
-    }
-    let (subject, verb) = step.split_at(step.rfind(' ').map_or(0, |space| space + 1));
-    is_participle(verb).then(|| format!("{subject}would be {verb}"))
 }
 
 impl Executor {
@@ -235,43 +198,6 @@ impl Executor {
         let now = done && !self.awaited.removals.is_empty() && self.engine.vertex(vertex).is_some();
         if now && self.awaited.removals.remove(&vertex.resource) {
             self.news.removed.push(vertex.resource.clone());
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn planned_change_does_not_read_as_if_it_had_happened() {
-        for (what, wanted) in [
-            ("created", "would be created"),
-            ("`touch` executed", "`touch` would be executed"),
-            ("removed with all its content", "would be removed with all its content"),
-            (
-                "old directory tree removed, file created",
-                "old directory tree would be removed, file would be created",
-            ),
-            ("written (other links stay)", "would be written (other links stay)"),
-            ("report (1).txt written", "report (1).txt would be written"),
-            ("Smith, John.pdf created", "Smith, John.pdf would be created"),
-            ("a removed, my set removed", "a would be removed, my set would be removed"),
-            (
-                "content written, mode set to 0644 (was 0600)",
-                "content would be written, mode would be set to 0644 (was 0600)",
-            ),
-            (
-                "installed, enabled, started",
-                "would be installed, would be enabled, would be started",
-            ),
-            ("new content", "would be changed: new content"),
-            ("`a; b` executed", "`a; b` would be executed"),
-            ("cannot be applied yet: no input is set", "cannot be applied yet: no input is set"),
-        ] {
-            let outcome = Outcome::of_dry_run(what);
-            assert_eq!(outcome.status_text().unwrap(), what);
-            assert_eq!(describe(&outcome).unwrap(), wanted);
         }
     }
 }

@@ -146,9 +146,9 @@ fn dry_run_changes_nothing(node: &Nodes) {
     let files = "find /var/lib/apt /var/lib/dpkg -printf '%p %T@\\n' | sort | sha256sum";
     let before = node.sh(files);
     let expected = [
-        "pkg[conf]: version 2 would be installed",
-        "pkg[core]: automatic mark would be removed, hold would be set",
-        "pkg[rival]: would be uninstalled",
+        "pkg[conf]: would change: version 2 installed",
+        "pkg[core]: would change: automatic mark removed, hold set",
+        "pkg[rival]: would change: uninstalled",
         "pkg[unlisted]: cannot be applied yet: no package source has unlisted; ",
     ];
     let packages =
@@ -335,12 +335,12 @@ fn engine_dnf_installs_upgrades_and_removes() {
     expect(&node, &["core, state: 1.0", "feature", "rival", "typo"], &expected);
     let packages = ["addon, state: uninstalled", "core, state: newest", "rival"];
     let expected = [
-        "pkg[addon]: would be uninstalled",
-        "pkg[core]: version 2.0-1 would be installed",
-        "pkg[rival]: version 1.0-1 would be installed",
+        "pkg[addon]: would change: uninstalled",
+        "pkg[core]: would change: version 2.0-1 installed",
+        "pkg[rival]: would change: version 1.0-1 installed",
     ];
     expect_with(&node, "--noop", &packages, &expected);
-    let done = expected.map(|line| line.replace("would be ", ""));
+    let done = expected.map(|line| line.replace("would change: ", ""));
     expect(&node, &packages, &done.each_ref().map(String::as_str));
     expect(&node, &packages, &[]);
     expect(&node, &["core, state: 1.*"], &["pkg[core] failed: installing core would downgrade "]);

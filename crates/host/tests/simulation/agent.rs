@@ -615,7 +615,7 @@ fn write_file(run: &Run, round: &mut Round<'_>) -> Result<Outcome, String> {
         if machine.database == database {
             return Ok(Outcome::Unchanged);
         } else if !run.may_change {
-            return Ok(Outcome::of_dry_run("written"));
+            return Ok(Outcome::WouldChange("written".into()));
         }
         machine.database = database;
         return Ok(Outcome::Changed("written".to_owned()));
@@ -626,7 +626,7 @@ fn write_file(run: &Run, round: &mut Round<'_>) -> Result<Outcome, String> {
     if machine.files.get(name) == Some(&version) {
         Ok(Outcome::Unchanged)
     } else if !run.may_change {
-        Ok(Outcome::of_dry_run("written"))
+        Ok(Outcome::WouldChange("written".into()))
     } else if version.quality == Quality::Rejected {
         Err("`validate` rejects it".to_owned())
     } else {
@@ -653,7 +653,7 @@ fn refresh_service(
     if !run.terms.refresh && !has_missed_refresh {
         return Some(Ok(Outcome::Unchanged));
     } else if !run.may_change {
-        return Some(Ok(Outcome::of_dry_run("restarted")));
+        return Some(Ok(Outcome::WouldChange("restarted".into())));
     } else if can_reload {
         machine.reload(cluster);
         return Some(Ok(Outcome::Changed("reloaded".to_owned())));

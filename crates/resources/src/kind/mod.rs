@@ -403,9 +403,6 @@ pub enum Outcome {
     NotYet(String),
 }
 
-/// In the log and in the status, these words precede the text of [`Outcome::NotYet`].
-const NOT_YET: &str = "cannot be applied yet: ";
-
 impl Outcome {
     /// The outcome of a run that has taken these steps, or that would take them.
     pub(crate) fn of_steps(steps: &[String], apply: bool) -> Outcome {
@@ -430,16 +427,7 @@ impl Outcome {
         match self {
             Outcome::Unchanged => None,
             Outcome::Changed(what) | Outcome::WouldChange(what) => Some(what.clone()),
-            Outcome::NotYet(problem) => Some(format!("{NOT_YET}{problem}")),
-        }
-    }
-
-    /// Reverses [`Outcome::status_text`] for a dry run. Only clients need this: the status has one
-    /// state for both outcomes of a dry run, and its format must not change.
-    pub fn of_dry_run(status_text: &str) -> Outcome {
-        match status_text.strip_prefix(NOT_YET) {
-            Some(problem) => Outcome::NotYet(problem.to_owned()),
-            None => Outcome::WouldChange(status_text.to_owned()),
+            Outcome::NotYet(problem) => Some(format!("cannot be applied yet: {problem}")),
         }
     }
 }

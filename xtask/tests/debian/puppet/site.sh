@@ -110,7 +110,7 @@ echo '-- a live plan, and a file that moves'
 sed -i s/one/two/ $m/templates/conf.epp
 quorate plan --live --wait 200 --age-identity key s >log 2>&1
 grep 'compiled on the host' log
-grep 'file./mnt/conf.: content would be written' log
+grep 'file./mnt/conf.: would change: content written' log
 sed -i "s|^}|file { '/mnt/moves': ensure => present } }|" $m/manifests/loose.pp
 exits 6 deploy
 grep 'base/role.yaml:6.*loose.pp:10. both manage /mnt/moves' log

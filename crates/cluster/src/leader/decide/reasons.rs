@@ -55,12 +55,9 @@ pub fn summed_up(held: &[(String, String)]) -> Vec<String> {
         let named = hosts.iter().take(NAMED).skip(1).map(|host| (*host).to_owned());
         let more = (hosts.len() > NAMED).then(|| format!("{} more", hosts.len() - NAMED));
         let others = listed(named.chain(more));
-        // A reason that starts with "waiting" needs "is" to form a sentence: "HOST is waiting …".
-        // Other reasons follow the host name directly, as in "HOST stays …".
-        let is = if reason.starts_with("waiting ") { "is " } else { "" };
         match others.is_empty() {
-            true => format!("{first} {is}{reason}"),
-            false => format!("{first} {is}{reason}; the same applies to {others}"),
+            true => format!("{first} {reason}"),
+            false => format!("{first} {reason}; the same applies to {others}"),
         }
     };
     groups.into_iter().map(line).collect()
@@ -86,7 +83,7 @@ fn of_spare(seen: &DecisionInput, spare: &SpareHost) -> String {
         return of_barred(barred);
     }
     if let Some(reason) = nothing_goes(seen) {
-        return reason;
+        return format!("is {reason}");
     }
     let replaces = seen.voters.iter().any(|v| v.dead || v.leaving);
     match seen.learners.first() {
@@ -147,7 +144,7 @@ fn of_learner(seen: &DecisionInput, learner: &Learner) -> String {
         return "is waiting for its etcd to become ready".into();
     }
     if let Some(reason) = nothing_goes(seen) {
-        return reason;
+        return format!("is {reason}");
     }
     if seen.voters.len() >= seen.target() {
         return "stays a learner, because the cluster avoids an even number of voters".into();

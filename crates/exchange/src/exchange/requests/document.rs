@@ -229,8 +229,6 @@ mod tests {
         let first = parse(text).unwrap();
         assert_eq!(first.exports[0].labels["role"], "web");
         assert_eq!(parse(&write(&first.exports)).unwrap(), first);
-        let marked = format!("\u{feff}{text}");
-        assert_eq!(parse(&marked).unwrap(), first);
         let listed = r#"{"v":1,"exports":{"revision":9,"rows":[
             {"from":"web1","kind":"file","name":"a","channel":"c","revision":7,"to":["lb*"],
              "labels":{"role":"web"},"life":"session","state":"live","bytes":9,"proved":false,

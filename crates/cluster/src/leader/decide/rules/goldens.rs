@@ -109,10 +109,13 @@ fn spare_gets_a_reason_for_staying_a_spare() {
             "s stays a spare: 4 voters would tolerate the same number of failures as the current 3 \
              voters. If you add another host, the cluster grows to 5 voters",
         ),
-        (outcome(seen(3), busy), "s waiting for another membership change to finish (removing h9)"),
+        (
+            outcome(seen(3), busy),
+            "s is waiting for another membership change to finish (removing h9)",
+        ),
         (
             outcome(seen(3), lost),
-            "s waiting for the cluster to have a quorum (1 of 3 voters answer)\n\
+            "s is waiting for the cluster to have a quorum (1 of 3 voters answer)\n\
              h2 does not answer\nh3 does not answer",
         ),
         (
@@ -182,7 +185,7 @@ fn learner_gets_a_reason_for_its_missing_vote() {
                 s.learners = vec![learner(9)];
                 s.voters[0].up = false;
             }),
-            "h9 waiting for the cluster to have a quorum (1 of 2 voters answer)\n\
+            "h9 is waiting for the cluster to have a quorum (1 of 2 voters answer)\n\
              h1 does not answer",
         ),
         (
@@ -336,8 +339,6 @@ fn hosts_with_the_same_reason_share_a_line() {
         summed_up(&held(199)),
         ["h0 is dead", "h1 waits; the same applies to h2, h3 and 196 more"]
     );
-    let blocked = [("h4".to_owned(), "waiting for a leader".to_owned())];
-    assert_eq!(summed_up(&blocked), ["h4 is waiting for a leader"]);
 }
 
 #[test]
