@@ -415,7 +415,8 @@ impl<'a> Run<'a> {
                 // seeds.
                 let back = self.wanted.persist && ours.stored().0.contains(&names::node(*number));
                 let seeds = if back { Vec::new() } else { seeds(*number, place, steps, &ours) };
-                if !back && ours.intended_nodes().contains(number) {
+                let is_lost = !back && ours.intended_nodes().contains(number);
+                if is_lost && self.manner.wait.is_some() {
                     self.stop.race(self.await_free_name(*number, &ours)).await?;
                 }
                 self.make(*number, place, &seeds, back, &ours).await?;
