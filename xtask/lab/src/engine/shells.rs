@@ -105,8 +105,7 @@ fn script(request: &ExecRequest, mark: &str) -> String {
 
 /// Quotes a text, so that a shell reads it as one word.
 pub fn quoted(text: &str) -> String {
-    let word = shlex::Quoter::new().allow_nul(true).quote(text);
-    word.expect("only a NUL can be an error, and it is allowed").into_owned()
+    format!("'{}'", text.replace('\'', "'\\''"))
 }
 
 /// The output of a [`script`] so far.

@@ -362,4 +362,9 @@ mod tests {
         assert_eq!(place("there", "./a"), Some("there/a".into()));
         assert_eq!(place("there", "etc/../../a"), None);
     }
+
+    #[test]
+    fn quotes_in_file_names_are_kept() {
+        assert_eq!(quoted("a'b c"), "'a'\\''b c'");
+    }
 }
