@@ -27,6 +27,8 @@ const LOOK_PAUSE: Duration = Duration::from_millis(200);
 const ARROWS: &str = "[...document.querySelectorAll('.flow')].map((it) => it.dataset.from).join()";
 /// An expression that is true once the page has told of the repair.
 const IS_REPAIRED: &str = "document.querySelector('.story').textContent.includes('restores exec')";
+/// An expression that is true while all hosts are healthy.
+const IS_CALM: &str = "document.querySelectorAll('li[data-health=healthy]').length == 3";
 /// An expression that is true while the page shows its newest step.
 const IS_CURRENT: &str = "Boolean(document.querySelector('.story li:last-child.here'))";
 
@@ -65,7 +67,7 @@ fn kill_web_server(tab: &mut Tab) -> anyhow::Result<Vec<u8>> {
     await_page(tab, &format!("{ARROWS} == 'h2,h3'"))?;
     run_cluster(&["deploy", "examples/hello/changed", "--steps", "1,all"])?;
     run_cluster(&["exec", "h2", "--", "kill $(cat /tmp/hello-h2/pid)"])?;
-    await_page(tab, &format!("{IS_REPAIRED} && {ARROWS} == 'h2,h3' && {IS_CURRENT}"))?;
+    await_page(tab, &format!("{IS_REPAIRED} && {ARROWS} == 'h2,h3' && {IS_CALM} && {IS_CURRENT}"))?;
     tab.picture(WINDOW, WINDOW.size.1.into())
 }
 
