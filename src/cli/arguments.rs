@@ -88,8 +88,8 @@ fn with_front_end(command: &mut Command, args: &[OsString], refusal: &Error) -> 
         _ => return None,
     };
     let is_run = args.get(1).is_some_and(|first| first == "run");
-    let is_file = word == "-" || word.contains(['.', '/']) || Path::new(word).is_file();
-    if !is_run || !is_file {
+    let is_path = word == "-" || word.contains(['.', '/']) || Path::new(word).exists();
+    if !is_run || !is_path {
         return None;
     }
     // The subcommand `yaml` is missing before the file name. But the same file name can occur twice
@@ -222,6 +222,7 @@ mod tests {
             assert_eq!(file(line), Ok(Some("site.yaml".into())), "{line}");
         }
         assert_eq!(file("quorate run -"), Ok(Some("-".into())));
+        assert_eq!(file("quorate run src"), Ok(Some("src".into())), "a directory that exists");
         assert_eq!(file("quorate run yml"), Err(ErrorKind::InvalidSubcommand));
     }
 }

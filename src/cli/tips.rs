@@ -166,6 +166,7 @@ fn tip_of_one_command(path: &[&str], word: &str) -> Option<&'static str> {
         (["run", ..], "--once" | "--onetime") => {
             "to apply a site once, use `quorate apply --local`"
         }
+        (["run"], "site") => "name the site's directory or file, as in `quorate run yaml PATH`",
         (["apply"], "--on" | "--host" | "--limit") => {
             "name a server as ssh://HOST; for the hosts of a cluster, use `quorate deploy --on`"
         }
@@ -210,6 +211,7 @@ mod tests {
         for (line, tip) in [
             ("quorate run yaml f --check", "use --dry-run"),
             ("quorate run --once yaml f", "use `quorate apply --local`"),
+            ("quorate run site", "`quorate run yaml PATH`"),
             ("quorate deploy --host h2", "use --on"),
             ("quorate deploy site/ --limit=h2", "use --on"),
             ("quorate deploy rollback --host h2", "has no flag that selects hosts"),

@@ -432,7 +432,7 @@ fn expected(n: usize) -> (&'static str, String, &'static str) {
             (
                 "held",
                 format!("XC05 {id} from h1 is rejected by rule `tens`: template error: {cause}"),
-                cause,
+                "this export has name, kind, host, channel, fields.content, fields.path",
             )
         }
         _ => ("unmatched", "the condition `labels.role` of rule webs".to_owned(), "is not met"),

@@ -153,6 +153,13 @@ impl TemplateError {
     pub fn is_undefined_in_export(&self) -> bool {
         matches!(self, TemplateError::Undefined(path) if !path.starts_with("me."))
     }
+
+    /// The undefined name, unless it belongs to this host or to the site.
+    pub fn missing_from_export(&self) -> Option<&str> {
+        let TemplateError::Undefined(path) = self else { return None };
+        let root = path.split(['.', '[']).next()?;
+        (root != "item" && !crate::names::ROOTS.contains(&root)).then_some(path)
+    }
 }
 
 /// Says why a template cannot insert this value into a path.

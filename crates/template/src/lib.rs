@@ -38,7 +38,7 @@ pub use compiled::{
 };
 pub use filters::patterns::python_pattern;
 pub(crate) use lint::Path;
-pub use lint::Use;
+pub use lint::{EXPORT_NAMES, Use};
 pub use names::{Declared, RAW, Read, known};
 pub use parse::{Includes, Origin, is_template};
 pub use places::Texts;

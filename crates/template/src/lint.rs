@@ -49,6 +49,9 @@ impl Use {
 
 const ME: &[&str] = &["facts", "host", "labels"];
 const EXPORT: &[&str] = &["channel", "fields", "host", "host_labels", "kind", "labels", "name"];
+/// The names that an export has, for messages.
+pub const EXPORT_NAMES: &str =
+    "`name`, `kind`, `host`, `channel`, `fields.FIELD`, `labels.KEY` and `host_labels.KEY`";
 const LOOP: &[&str] = &["first", "index", "index0", "last", "length"];
 
 /// The most that is known about a value before the evaluation.
@@ -475,6 +478,20 @@ impl<'t> Lint<'t> {
         Type::Undefined
     }
 
+    /// Reports a key that no export has. A site gets only a warning, because it may be deployed.
+    fn missing_in_export(&mut self, whole: &Expr, key: &str) -> Type<'t> {
+        let help = match diag::nearest(key, EXPORT.iter().copied()) {
+            Some(meant) => format!("did you mean `{meant}`?"),
+            None => format!("an export has {EXPORT_NAMES}"),
+        };
+        let message = format!("{whole} is undefined; {help}");
+        match self.dialect {
+            Dialect::Plain => self.report(true, message),
+            Dialect::Site2 | Dialect::Site3 => self.warn(&message),
+        }
+        Type::Undefined
+    }
+
     fn item(&mut self, whole: &Expr, [of, key]: &'t [Expr; 2]) -> Type<'t> {
         let value = self.expr(of);
         self.expr(key);
@@ -490,6 +507,9 @@ impl<'t> Lint<'t> {
             (Type::Site(path), _) => Type::below(path, None),
             (Type::Record(keys), Expr::Is(Value::Str(key))) if keys.contains(&key.as_str()) => {
                 Type::of_name(key)
+            }
+            (Type::Record(EXPORT), Expr::Is(Value::Str(key))) if !self.is_guarded => {
+                self.missing_in_export(whole, key)
             }
             (Type::Record(keys), Expr::Is(Value::Str(key))) => {
                 self.undefined(&whole.to_string(), diag::nearest(key, keys.iter().copied()))

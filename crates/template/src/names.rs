@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use super::Dialect;
 use super::built_in::{self, FACTS, FACTS_NAME, NAMES};
+use super::lint::EXPORT_NAMES;
 use quorate_base::diag::{Diagnostic, Span, nearest, suggest};
 
 pub const RAW: &str = "to keep the braces, put them between {% raw %} and {% endraw %}";
@@ -175,7 +176,19 @@ impl Declared<'_> {
             "if" => format!("declare it under `vars`, or write '{name}' for the text"),
             _ => format!("declare it under `vars`; {RAW}"),
         });
-        Err(error(format!("unknown variable `{name}`"), &help))
+        Err(self.unknown_variable(name, &help))
+    }
+
+    /// In a rule, the name may be meant for the export, so the help also lists what that has.
+    fn unknown_variable(self, name: &str, help: &str) -> Diagnostic {
+        let help = if self.exported.contains(&"exports") {
+            format!("each item of `exports` has {EXPORT_NAMES}; otherwise, {help}")
+        } else if self.exported.contains(&"fields") {
+            format!("the export has {EXPORT_NAMES}; otherwise, {help}")
+        } else {
+            help.to_owned()
+        };
+        error(format!("unknown variable `{name}`"), &help)
     }
 
     /// Checks a name that starts with its root.
@@ -203,7 +216,7 @@ impl Declared<'_> {
                 let near = nearest(root, ["vars", "params", "outputs", "item", "me"]);
                 let help = self.elsewhere(root).or(near.map(|it| format!("did you mean `{it}`?")));
                 let help = help.as_deref().unwrap_or(RAW);
-                return Err(error(format!("unknown variable `{root}`"), help));
+                return Err(self.unknown_variable(root, help));
             }
         };
         let Some(name) = key(0) else {

@@ -29,6 +29,7 @@ pub mod health;
 pub(crate) mod managed_object;
 mod own_moves;
 mod path_filter;
+mod paths;
 pub(crate) mod permits;
 mod preview;
 pub(crate) mod refreshes;
@@ -51,6 +52,7 @@ pub use self::harm::{Harm, Stake};
 pub use self::managed_object::{Aspect, Conflict, conflict};
 pub use self::own_moves::{MoveAnnouncer, OwnMoves};
 pub use self::path_filter::PathFilter;
+pub use self::paths::KindPaths;
 pub use self::permits::{Permits, ProtectedServices, RunReport, gives_access};
 pub use self::preview::{Preview, Previews};
 pub use self::refreshes::Refreshes;
@@ -155,6 +157,8 @@ pub struct Kind {
     pub fields: &'static [FieldDef],
     pub sends: &'static [FieldDef],
     pub places: &'static [&'static str],
+    /// `None` if a resource cannot choose where it writes.
+    pub paths: Option<KindPaths>,
     pub inputs: fn(&Fields) -> &'static [&'static str],
     pub sealable: &'static [&'static str],
     pub conduct: Conduct,
@@ -196,6 +200,7 @@ impl Kind {
             fields,
             sends: &[],
             places: &[],
+            paths: None,
             inputs: |_| &[],
             sealable: &[],
             conduct,
@@ -239,8 +244,6 @@ impl Kind {
     /// The fields that say where a resource acts, such as `path`. These fields cannot receive their
     /// values from another resource (`recv`), because the agent needs all paths before any resource
     /// runs. The agent uses the paths to order resources, for example a directory before its files.
-    /// The agent also checks that each collected resource stays inside the directory allowed by its
-    /// collect rule.
     pub fn places(&self) -> &'static [&'static str] {
         self.places
     }

@@ -83,6 +83,9 @@ mod declared_fields {
         kind.subject(id, fields);
         kind.managed_object(id, fields);
         kind.aspects(id, fields);
+        if let Some(paths) = kind.paths {
+            (paths.of)(id, fields);
+        }
         kind.flapping_cause(fields);
         (kind.consents)(fields, fields);
         for name in kind.inputs(fields).iter().chain(kind.places).chain(kind.sealable) {

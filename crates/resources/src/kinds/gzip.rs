@@ -13,8 +13,8 @@ use flate2::{Compression, GzBuilder};
 use super::file::clean;
 use crate::kind::fields::{Reader, text};
 use crate::kind::{
-    Aspect, Conduct, Context, FieldDef, FieldError, Harm, Hints, Kind, Outcome, Pace, Power,
-    Resource, Watch,
+    Aspect, Conduct, Context, FieldDef, FieldError, Harm, Hints, Kind, KindPaths, Outcome, Pace,
+    Power, Resource, Watch,
 };
 use crate::ledger;
 use crate::machine::atomic_write::{blocking, converge, reason};
@@ -50,6 +50,7 @@ const CONDUCT: Conduct = Conduct {
 /// The kind `gzip`.
 pub(super) static KIND: Kind = Kind {
     places: &["path"],
+    paths: Some(KindPaths::PATH),
     inputs: |_| &["input"],
     managed_object,
     aspects,

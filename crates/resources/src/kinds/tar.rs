@@ -22,8 +22,8 @@ use super::file::entry::EntryKind;
 use super::file::root::Root;
 use crate::kind::fields::{Reader, text};
 use crate::kind::{
-    Aspect, Conduct, Context, FieldDef, FieldError, Harm, Hints, Kind, Outcome, Pace, Power,
-    Resource, Watch,
+    Aspect, Conduct, Context, FieldDef, FieldError, Harm, Hints, Kind, KindPaths, Outcome, Pace,
+    Power, Resource, Watch,
 };
 use crate::ledger;
 use crate::machine::atomic_write::{blocking, converge, reason};
@@ -65,6 +65,7 @@ const CONDUCT: Conduct = Conduct {
 /// The kind `tar`.
 pub(super) static KIND: Kind = Kind {
     places: &["path"],
+    paths: Some(KindPaths::PATH),
     inputs: |_| &["inputs"],
     managed_object,
     aspects,

@@ -135,7 +135,10 @@ impl Purpose {
     /// The error for a secret or an output in a place that decides the structure.
     pub(super) fn cannot_read(&self, span: Span, what: &str) -> Diagnostic {
         let found = Diagnostic::error(span, format!("`{}` cannot read {what}", self.key));
-        found.with_help("use a variable, a label or a fact")
+        found.with_help(match &*self.key {
+            "labels" => "put it into a field of the export; in a `value`, use `any`",
+            _ => "use a variable, a label or a fact",
+        })
     }
 }
 

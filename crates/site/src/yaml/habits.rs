@@ -211,6 +211,10 @@ pub(crate) fn for_value(kind: &str, field: &str, value: &str) -> Option<&'static
 /// The help for a field whose value has the wrong type.
 pub(crate) fn for_type(field: &str) -> Option<&'static str> {
     Some(match field {
+        "any" => {
+            "convert it with `to_json`, as in \"{{ {'port': 80} | to_json }}\"; a rule reads it \
+             with `from_json`"
+        }
         "cmd" => "write the command as one text in quotes; `args` takes a list of arguments",
         "content" => "write `content: |`, and indent the text below it",
         "symlink" => "write `symlink: true`, without quotes, and put the target in `source`",

@@ -12,7 +12,7 @@ use super::CompiledRule;
 use crate::exchange::records::record::shown;
 use crate::exchange::site::policy::Ruling;
 use crate::exchange::{Content, Export, ReasonCode, sealing};
-use quorate_base::ident::{HostName, ResourceId};
+use quorate_base::ident::{HostName, ResourceId, shown_up_to};
 use quorate_base::spec::{Fields, FullRule, Meta};
 use quorate_resources::graph::Built;
 use quorate_resources::kind::Kind;
@@ -59,6 +59,18 @@ pub(super) fn subject_of<'a>(
         host_labels,
         fields: export.content.open().unwrap_or(&NO_FIELDS),
     }
+}
+
+/// The longest list of [`names_in`], in characters. Another host chooses the names.
+const NAMES_MAX: usize = 300;
+
+/// Tells the author of a template which names an export has.
+pub(super) fn names_in(export: &Subject<'_>) -> String {
+    let mut names = Vec::from(["name", "kind", "host", "channel"].map(str::to_owned));
+    names.extend(export.fields.keys().map(|field| format!("fields.{field}")));
+    names.extend(export.labels.keys().map(|key| format!("labels.{key}")));
+    names.extend(export.host_labels.keys().map(|key| format!("host_labels.{key}")));
+    format!("this export has {}", shown_up_to(&names.join(", "), NAMES_MAX))
 }
 
 /// Two sets of variables for the templates of a collect rule. One set has only the export's

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use super::checks::{
     UNKNOWN_KIND, build, check_fields, consent_to_fields, needs_power, not_authenticated,
 };
-use super::export::{TemplateValues, opened, subject_of};
+use super::export::{TemplateValues, names_in, opened, subject_of};
 use super::faulty::{Failure, without_faults, without_withdrawn};
 use super::hold::Holds;
 use super::outcome::subject;
@@ -216,14 +216,18 @@ fn make(
                 setting.value_of(kind, field, &values).err()
             };
             let faulty = cause(exports, &error, render);
-            let (code, text) = error.into();
-            match faulty {
-                Some(Export { address, .. }) => {
-                    let (host, export) = (&address.from, subject(&address.id()));
-                    (code, format!("{text} for {export}, which {host} exports")).into()
-                }
-                None => (code, text).into(),
+            let advice = error
+                .missing_from_export()
+                .map(|name| advice_for_missing(context, name, faulty.or(exports.first().copied())));
+            let (code, mut text) = error.into();
+            if let Some(Export { address, .. }) = faulty {
+                let (host, export) = (&address.from, subject(&address.id()));
+                text = format!("{text} for {export}, which {host} exports");
             }
+            if let Some(advice) = advice {
+                text = format!("{text}; {advice}");
+            }
+            Rejection::from((code, text))
         })?;
         if !setting.is_literal() {
             given.insert(field.clone(), value.clone());
@@ -238,6 +242,18 @@ fn make(
     }
     let (built, target) = build(kind, id, &fields).map_err(|why| rule.hide(why))?;
     Ok((fields, built, target))
+}
+
+/// What to do about an undefined `name`. `export` is the one that lacks it, if there is any.
+fn advice_for_missing(context: &Context<'_>, name: &str, export: Option<&Export>) -> String {
+    let after_index = name.strip_prefix("exports[").and_then(|rest| rest.split_once(']'));
+    let is_whole_export = after_index.is_some_and(|(_, rest)| !rest.starts_with(['.', '[']));
+    match export {
+        Some(export) if !is_whole_export => {
+            names_in(&subject_of(export, context.labels_of(&export.address.from)))
+        }
+        _ => "to wait for the exports, give the rule a name and `expect: {min: NUMBER}`".to_owned(),
+    }
 }
 
 /// Whether a gathered `value` has a text that the open parts of its exports do not give.

@@ -10,7 +10,7 @@ use super::Trace;
 use super::checks::{
     build, check_fields, consent_to_fields, consent_to_kind, fence, leaves, rights,
 };
-use super::export::{Candidate, OfferedExport, TemplateValues};
+use super::export::{Candidate, OfferedExport, TemplateValues, names_in};
 use super::outcome::held;
 use crate::exchange::records::record::shown;
 use crate::exchange::{HeldExport, ReasonCode};
@@ -18,12 +18,11 @@ use quorate_base::diag::without_details;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::rule::{Conflict, Take};
 use quorate_base::spec::{Fields, FullRule, Value};
-use quorate_resources::kind::file::result_path;
 use quorate_resources::kind::value::mark_secret;
-use quorate_resources::kind::{FieldType, Kind};
+use quorate_resources::kind::{FieldType, Kind, KindPaths};
 use quorate_template::Bindings;
 use quorate_template::matching::{
-    Filter, Globs, Scope, Template, TemplateError, ThisHost, Vars, literal_prefix,
+    Filter, Globs, Scope, Subject, Template, TemplateError, ThisHost, Vars, literal_prefix,
 };
 
 /// A rule with compiled patterns and templates. It is compiled again only if the rule changes.
@@ -109,7 +108,7 @@ impl CompiledRule {
         (code, if self.has_hidden_values { hidden() } else { text })
     }
 
-    /// Checks that the resource's path is inside the rule's target directory. `given` holds the
+    /// Checks that the resource's paths are inside the rule's target directory. `given` holds the
     /// fields that the exporting host chose.
     pub(super) fn contains(
         &self,
@@ -117,22 +116,23 @@ impl CompiledRule {
         id: &ResourceId,
         (given, fields): (&Fields, &Fields),
     ) -> Result<(), (ReasonCode, String)> {
-        let Some(path) = path_of(kind, id, fields) else { return Ok(()) };
-        match &self.within {
-            Some(within) if leaves(&path, within) => {
+        let Some(paths) = &kind.paths else { return Ok(()) };
+        let Some(within) = &self.within else {
+            let text = "the rule has no target directory; set one with `within`";
+            return Err((ReasonCode::Xc04, text.to_owned()));
+        };
+        for path in (paths.of)(id, fields) {
+            if leaves(&path, within) {
                 let text = format!("the path {} is outside {within}", shown(&path));
-                Err((ReasonCode::Xc04, text))
+                return Err((ReasonCode::Xc04, text));
             }
-            // An export normally must not set the mode, owner or group of the target directory
-            // itself. The function `rights` checks this. Skip that check if the rule sets the path,
-            // because the rule's author is then responsible for the path.
-            Some(_) if self.declared.set.contains_key("path") => Ok(()),
-            Some(within) => rights(&path, within, given),
-            None => {
-                let text = "the rule has no target directory; set one with `within`";
-                Err((ReasonCode::Xc04, text.to_owned()))
+            // If the rule sets the path, its author decides whether that may be the target
+            // directory itself.
+            if !self.declared.set.contains_key("path") {
+                rights(&path, within, given)?;
             }
         }
+        Ok(())
     }
 }
 
@@ -155,23 +155,11 @@ pub(super) fn within(rule: &FullRule) -> Option<&str> {
 /// Returns the names of those fields, so that the caller can remove them from the export. The list
 /// is empty if the rule sets no path.
 fn moot(kind: &Kind, set: &BTreeMap<String, Value>) -> Vec<&'static str> {
-    match kind.places() {
-        [place, others @ ..] if set.contains_key(*place) => {
-            others.iter().filter(|other| !set.contains_key(**other)).copied().collect()
+    match &kind.paths {
+        Some(KindPaths { field: Some(field), rivals, .. }) if set.contains_key(*field) => {
+            rivals.iter().filter(|rival| !set.contains_key(**rival)).copied().collect()
         }
         _ => Vec::new(),
-    }
-}
-
-/// The path that the resource manages. `None` if resources of this kind have no path.
-fn path_of(kind: &Kind, id: &ResourceId, fields: &Fields) -> Option<String> {
-    match kind.places() {
-        [] => None,
-        _ if kind.name() == "file" => Some(result_path(id.name(), fields)),
-        [place, ..] => match fields.get(place) {
-            Some(Value::Str(path)) => Some(path.clone()),
-            _ => Some(id.name().to_owned()),
-        },
     }
 }
 
@@ -182,6 +170,26 @@ pub(super) enum RenderError {
     Open(TemplateError),
     /// The details are left out, because they could reveal a sealed value.
     Hidden { code: ReasonCode, field: String },
+}
+
+impl RenderError {
+    /// The name that the template has missed, if an export could have supplied it.
+    pub(super) fn missing_from_export(&self) -> Option<&str> {
+        match self {
+            RenderError::Open(error) => error.missing_from_export(),
+            RenderError::Hidden { .. } => None,
+        }
+    }
+
+    /// The reason for rejecting an export. If it lacks a name, the reason lists those that it has.
+    fn about(self, export: &Subject<'_>) -> (ReasonCode, String) {
+        let lacks_name = self.missing_from_export().is_some();
+        let (code, mut text) = self.into();
+        if lacks_name {
+            text = format!("{text}; {}", names_in(export));
+        }
+        (code, text)
+    }
 }
 
 impl From<RenderError> for (ReasonCode, String) {
@@ -330,9 +338,9 @@ pub(super) fn take(
     let id = match &rule.name {
         None => address.id(),
         Some(name) => {
-            let name = name
-                .text(&seen.open)
-                .map_err(|error| refuse(address.id(), (ReasonCode::Xc05, error.to_string())))?;
+            let name = name.text(&seen.open).map_err(|error| {
+                refuse(address.id(), RenderError::Open(error).about(&one.subject()))
+            })?;
             ResourceId::new(address.kind.as_str(), name)
         }
     };
@@ -364,7 +372,8 @@ fn make(
     // value that the rule sets itself is trusted.
     let mut given = fields.clone();
     for (field, setting) in &rule.set {
-        let value = setting.value_of(kind, field, seen)?;
+        let value =
+            setting.value_of(kind, field, seen).map_err(|error| error.about(&one.subject()))?;
         match seen.hides(kind, field) || rule.has_hidden_values {
             true => trace.say("set", format!("{field}: hidden, because it may be secret")),
             false => tell_set(trace, field, fields.get(field), &value),

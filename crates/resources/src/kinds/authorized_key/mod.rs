@@ -21,8 +21,8 @@ pub(super) use undo::has_key;
 use super::edit;
 use crate::kind::fields::{Reader, text};
 use crate::kind::{
-    Aspect, Conduct, Context, FieldDef, FieldError, Harm, Hints, Kind, Name, Outcome, Pace, Power,
-    Relations, Resource, Stake, Watch, needs_root,
+    Aspect, Conduct, Context, FieldDef, FieldError, Harm, Hints, Kind, KindPaths, Name, Outcome,
+    Pace, Power, Relations, Resource, Stake, Watch, needs_root,
 };
 use crate::machine::atomic_write::blocking;
 use crate::machine::confine::ConfinedPath;
@@ -70,6 +70,7 @@ const CONDUCT: Conduct = Conduct {
 /// The kind `ssh:authorized_key`.
 pub(super) static KIND: Kind = Kind {
     places: &["user", "file"],
+    paths: Some(KindPaths { of: paths, usual_directory: "/home/", ..KindPaths::FILE }),
     sealable: &["content", "key"],
     inverse: crate::kind::fields::with_state_absent,
     subject,
@@ -80,6 +81,11 @@ pub(super) static KIND: Kind = Kind {
     other_names: "authorized_key ssh_authorized_key ssh_auth ssh_key sshkey",
     ..Kind::new("ssh:authorized_key", CONDUCT, FIELDS, build)
 };
+
+/// Without `file`, the path depends on the user's home, which only the run looks up.
+fn paths(_: &ResourceId, fields: &Fields) -> Vec<String> {
+    Vec::from_iter(text(fields, "file").map(str::to_owned))
+}
 
 fn subject(_: &ResourceId, fields: &Fields) -> Option<String> {
     let (key, _) = read_line(&mut Reader::new(fields))?;

@@ -53,8 +53,8 @@ use plan::{Body, Wanted};
 use super::pkg::keys;
 use crate::kind::fields::flag;
 use crate::kind::{
-    Aspect, Conduct, Context, FieldDef, FieldError, Harm, Hints, Kind, Outcome, Pace, Power,
-    Resource, Watch, led_to,
+    Aspect, Conduct, Context, FieldDef, FieldError, Harm, Hints, Kind, KindPaths, Outcome, Pace,
+    Power, Resource, Watch, led_to,
 };
 use crate::machine::obstacle::OTHER_WRITER;
 use crate::machine::small_file;
@@ -177,6 +177,11 @@ const CONDUCT: Conduct = Conduct {
 /// The kind `file`.
 pub(crate) static KIND: Kind = Kind {
     places: &["path", "dirname", "basename"],
+    paths: Some(KindPaths {
+        rivals: &["dirname", "basename"],
+        of: |id, fields| vec![result_path(id.name(), fields)],
+        ..KindPaths::PATH
+    }),
     inputs,
     sealable: &["content", "url"],
     inverse,

@@ -19,8 +19,8 @@ use super::edit;
 use super::file::clean;
 use crate::kind::fields::{Reader, flag, text, with_state_absent};
 use crate::kind::{
-    Aspect, Conduct, Consents, Context, FieldDef, FieldError, Harm, Hints, Kind, Outcome, Pace,
-    Power, Resource, Watch, str_field,
+    Aspect, Conduct, Consents, Context, FieldDef, FieldError, Harm, Hints, Kind, KindPaths,
+    Outcome, Pace, Power, Resource, Watch, str_field,
 };
 use crate::machine::atomic_write::blocking;
 use crate::machine::obstacle::OTHER_WRITER;
@@ -70,6 +70,7 @@ const CONDUCT: Conduct = Conduct {
 /// The kind `line`.
 pub(crate) static KIND: Kind = Kind {
     places: &["file"],
+    paths: Some(KindPaths::FILE),
     sealable: &["content"],
     inverse,
     consents,

@@ -21,8 +21,8 @@ use super::edit;
 use super::file::clean;
 use crate::kind::fields::{Reader, with_state_absent};
 use crate::kind::{
-    Aspect, Conduct, Context, FieldDef, FieldError, Harm, Hints, Kind, Notation, Outcome, Pace,
-    Power, Relations, Resource, Source, Watch,
+    Aspect, Conduct, Context, FieldDef, FieldError, Harm, Hints, Kind, KindPaths, Notation,
+    Outcome, Pace, Power, Relations, Resource, Source, Watch,
 };
 use crate::machine::kernel_file::Changes;
 use quorate_base::collections::OrderBy as _;
@@ -66,6 +66,7 @@ const CONDUCT: Conduct = Conduct {
 /// The kind `mount`.
 pub(super) static KIND: Kind = Kind {
     places: &["device", "state"],
+    paths: Some(KindPaths { field: None, rivals: &[], of: paths, usual_directory: "/mnt/" }),
     inverse: with_state_absent,
     subject: |id, _| Some(clean(id.name())),
     managed_object: |id, _| Some(format!("the mount at {}", clean(id.name()))),
@@ -75,6 +76,14 @@ pub(super) static KIND: Kind = Kind {
     foreign_fields: FOREIGN_FIELDS,
     ..Kind::new("mount", CONDUCT, FIELDS, build)
 };
+
+/// The mount point, and the source of a bind mount, which the mount point makes writable.
+fn paths(id: &ResourceId, fields: &Fields) -> Vec<String> {
+    let entry = read_entry(&mut Reader::new(fields), clean(id.name()));
+    let source = entry.filter(|entry| is_bind(&entry.options)).map(|entry| entry.device);
+    let as_directory = |path: &str| format!("{}/", path.trim_end_matches('/'));
+    [id.name()].into_iter().chain(source.as_deref()).map(as_directory).collect()
+}
 
 fn aspects(id: &ResourceId, fields: &Fields) -> Vec<Aspect> {
     let entry = read_entry(&mut Reader::new(fields), clean(id.name()));

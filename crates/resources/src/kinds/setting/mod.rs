@@ -22,8 +22,8 @@ use super::edit::{self, Edit, Plan};
 use super::file::clean;
 use crate::kind::fields::{Reader, text};
 use crate::kind::{
-    Aspect, Conduct, Context, FieldDef, FieldError, Harm, Hints, Kind, Outcome, Pace, Power,
-    Resource, Watch, str_field,
+    Aspect, Conduct, Context, FieldDef, FieldError, Harm, Hints, Kind, KindPaths, Outcome, Pace,
+    Power, Resource, Watch, str_field,
 };
 use crate::machine::line_end;
 use crate::machine::obstacle::OTHER_WRITER;
@@ -84,6 +84,7 @@ const CONDUCT: Conduct = Conduct {
 /// The kind `setting`.
 pub(crate) static KIND: Kind = Kind {
     places: &["file"],
+    paths: Some(KindPaths::FILE),
     sealable: &["value"],
     inverse: crate::kind::fields::with_state_absent,
     subject: |id, fields| Some(subject(id, fields)),

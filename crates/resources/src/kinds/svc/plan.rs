@@ -96,9 +96,10 @@ pub(super) fn plan(name: &UnitName, wanted: Wanted, found: &Found) -> Result<Vec
 fn check_load(name: &UnitName, load: Load) -> Result<(), String> {
     Err(match load {
         Load::Loaded => return Ok(()),
-        Load::NotFound => {
-            format!("{name} does not exist; check the name, or declare its package or unit file")
-        }
+        Load::NotFound => format!(
+            "{name} does not exist; check the name, or add `after` with its package or unit file, \
+             as in `after: pkg[NAME]`"
+        ),
         Load::Masked => {
             format!("{name} is masked; run {} if it should run", name.systemctl("unmask"))
         }

@@ -19,8 +19,8 @@ use super::edit;
 use super::setting::{Setting, ini};
 use crate::kind::fields::{Reader, text, with_state_absent};
 use crate::kind::{
-    Aspect, Conduct, Context, FieldDef, FieldError, Harm, Hints, Kind, Outcome, Pace, Power,
-    Resource, Watch, needs_root, str_field,
+    Aspect, Conduct, Context, FieldDef, FieldError, Harm, Hints, Kind, KindPaths, Outcome, Pace,
+    Power, Resource, Watch, needs_root, str_field,
 };
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
@@ -46,6 +46,7 @@ const CONDUCT: Conduct = Conduct {
 /// The kind `sysctl`.
 pub(super) static KIND: Kind = Kind {
     places: &["path", "persist"],
+    paths: Some(KindPaths { rivals: &["persist"], of: paths, ..KindPaths::PATH }),
     inverse: with_state_absent,
     subject: |id, _| Some(dotted(id.name())),
     managed_object: |id, _| Some(format!("the kernel parameter {}", dotted(id.name()))),
@@ -54,6 +55,11 @@ pub(super) static KIND: Kind = Kind {
     undo: Some(&undo::Parameters),
     ..Kind::new("sysctl", CONDUCT, FIELDS, build)
 };
+
+fn paths(id: &ResourceId, fields: &Fields) -> Vec<String> {
+    let file = read(id, fields).ok().and_then(|sysctl| sysctl.file);
+    Vec::from_iter(file.map(|file| file.display().to_string()))
+}
 
 fn aspects(id: &ResourceId, fields: &Fields) -> Vec<Aspect> {
     let value = str_field(fields, "value").filter(|_| text(fields, "state") != Some("absent"));

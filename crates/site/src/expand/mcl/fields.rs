@@ -245,9 +245,9 @@ impl Maker<'_, '_> {
     fn check_consent(&mut self, resource: &Resource) {
         let end = &resource.end;
         let kind = end.kind.name();
-        let is_placed = match end.kind.places().first() {
+        let is_placed = match end.kind.paths {
             _ if kind == "file" => end.names.origins.live().next().is_none(),
-            Some(place) => fields(resource).any(|(name, _)| name == *place),
+            Some(paths) => fields(resource).any(|(name, _)| Some(name) == paths.field),
             None => true,
         };
         if end.kind.power() == Power::Powerful && !may_list(resource, "allow", "power") {

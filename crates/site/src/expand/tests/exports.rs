@@ -90,3 +90,28 @@ fn secret_leaves_in_a_value_only_if_it_is_sealed() {
         assert!(found.contains(wanted), "{found}");
     }
 }
+
+#[test]
+fn value_that_an_export_cannot_carry_gets_a_way_out() {
+    for (keys, advice) in [
+        ("any: {port: 80}, export: true", "`to_json`"),
+        ("export: {labels: {day: '{{ outputs.day }}'}}", "use `any`"),
+    ] {
+        let resources = format!("output: [{{name: day, cmd: date}}], value: [{{name: a, {keys}}}]");
+        let found = findings(&format!("language: 3\nresources: {{{resources}}}"));
+        assert!(found.contains(advice), "{found}");
+    }
+}
+
+#[test]
+fn unknown_name_in_a_rule_lists_what_an_export_has() {
+    let gather = |text| format!("gather: {{kind: file, name: a, path: /a/b, content: '{text}'}}");
+    for keys in [
+        gather("{% for e in exports %}{{ e.address }}{% endfor %}"),
+        gather("{{ host }}"),
+        "set: {any: '{{ export.host }}'}".to_owned(),
+    ] {
+        let found = findings(&format!("language: 3\ncollect: [{{kind: value, {keys}}}]"));
+        assert!(found.contains("`host`, `channel`, `fields.FIELD`"), "{keys}: {found}");
+    }
+}

@@ -103,10 +103,10 @@ pub(crate) fn read(
 /// All that it takes to collect a powerful kind, or to gather one.
 pub(super) fn steps_for_power(kind: &Kind, is_gathered: bool) -> String {
     let name = kind.name();
+    let directory =
+        kind.paths.map(|paths| format!("a directory such as `within: {}`", paths.usual_directory));
     let mut keys = vec!["`allow: [power]`", "trusted hosts such as `where: {host: \"web*\"}`"];
-    if !kind.places().is_empty() {
-        keys.push("a directory such as `within: /etc/`");
-    }
+    keys.extend(directory.as_deref());
 
     let mut steps = vec![format!("give the rule {}", listed(keys))];
     if name == "line" {
@@ -548,7 +548,8 @@ impl<'a> Reader<'a> {
             if kind.power() == Power::Powerful {
                 self.check_power(rule, kind);
             }
-            let placed = kind.places().first().is_some_and(|place| match set.get(*place) {
+            let place = kind.paths.and_then(|paths| paths.field);
+            let placed = place.is_some_and(|place| match set.get(place) {
                 Some(Value::Str(path)) => literal_prefix(path).is_some(),
                 _ => false,
             });
@@ -577,19 +578,25 @@ impl<'a> Reader<'a> {
     /// Reports an error that asks the user to restrict the rule's resources to one directory, for
     /// example with `within`. Does nothing if resources of the given kind have no path.
     fn needs_directory(&mut self, rule: &FullRule, kind: &Kind) {
-        let Some(place) = kind.places().first() else { return };
+        let Some(paths) = kind.paths else { return };
         let (keys, fields) = match (&rule.gather, kind.name()) {
             (Some(_), _) => ("`within`", "gather"),
             (None, "file") => ("`within` or `into`", "set"),
             (None, _) => ("`within`", "set"),
         };
-        let advice = format!("set {keys}, or start `{fields}.{place}` with a fixed directory");
+        let advice = match paths.field {
+            Some(place) => {
+                format!("set {keys}, or start `{fields}.{place}` with a fixed directory")
+            }
+            None => format!("set {keys}, such as `within: {}`", paths.usual_directory),
+        };
         self.say(
             rule.span,
             format!("the rule must limit the paths of its `{}` resources; {advice}", kind.name()),
         );
         if let Some(gather) = &rule.gather
-            && !gather.fields.contains_key(*place)
+            && let Some(place) = paths.field
+            && !gather.fields.contains_key(place)
             && gather.id.name().starts_with('/')
         {
             let path = gather.id.name();

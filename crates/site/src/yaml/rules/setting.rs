@@ -10,6 +10,7 @@ use quorate_base::diag::Diagnostic;
 use quorate_base::spec::Value;
 use quorate_resources::kind::{FieldType, Kind};
 use quorate_template::matching::{Finding, Scope, Template};
+use quorate_template::{CompileError, EXPORT_NAMES};
 
 /// Reads a map of fields, such as `set`.
 pub(crate) fn read(
@@ -64,12 +65,15 @@ pub(crate) fn field(
         }
         Err(why) => {
             sink.add(Diagnostic::error(value.span, format!("{lead}: {why}")));
+            if matches!(why, CompileError::UnknownVariable(_)) && scope != Scope::Host {
+                sink.advise(&format!("an export has {EXPORT_NAMES}"));
+            }
             None
         }
     }
 }
 
-fn check(value: &Value, scope: Scope, found: &mut Vec<Finding>) -> Result<(), String> {
+fn check(value: &Value, scope: Scope, found: &mut Vec<Finding>) -> Result<(), CompileError> {
     match value {
         Value::Str(text) => {
             found.extend(Template::new(text, scope)?.findings(scope));

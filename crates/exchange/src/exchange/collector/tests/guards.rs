@@ -166,7 +166,7 @@ fn export_that_breaks_the_template_holds_back_only_itself() {
     assert_eq!(host.list(0, &["a=1", "b=2", "c=3"]), Some("1 2 3 "));
     assert_eq!(host.list(1, &["a=1", "b", "c=3", "d"]), Some("1 2 3 "));
     assert_eq!(host.list(2, &["b", "c=4", "d", "e=5"]), Some("2 4 5 "));
-    assert!(host.last.messages[0].ends_with("for file[b], which b exports"));
+    assert!(host.last.messages[0].contains("for file[b], which b exports"));
 
     host.restart(3);
     assert_eq!(host.list(0, &["b", "c=4", "d"]), Some("2 4 "));

@@ -270,11 +270,27 @@ fn gather_error_names_the_first_export_that_causes_it() {
     for unlabelled in [&[1][..], &[2, 4], &[3], &[4, 5], &[5]] {
         let wanted = format!(
             "XC05 file[up] is rejected by rule `r`: template error: e.labels.role is undefined for \
-             kv[up], which web{} exports",
+             kv[up], which web{} exports; this export has name, kind, host, channel, fields.value",
             unlabelled[0]
         );
         assert_eq!(messages_of_gather(template, unlabelled), [wanted]);
     }
+}
+
+#[test]
+fn missing_item_of_exports_is_told_to_use_expect() {
+    let gather = "gather: {kind: file, name: f, path: /srv/f, content: '{{ exports[0].host }}'}";
+    let messages = |keys: &str| {
+        let rule = format!("collect:\n- {{rule: r, kind: kv, {keys}{gather}}}\n");
+        site(Vec::new(), &rule).run().messages.concat()
+    };
+    assert!(messages("").ends_with("`expect: {min: NUMBER}`"), "{}", messages(""));
+    assert!(!messages("expect: {min: 1}, ").contains("undefined"), "the advice works");
+
+    let beyond_last = messages_of_gather("{{ exports[7].host }}", &[]).concat();
+    assert!(beyond_last.ends_with("`expect: {min: NUMBER}`"), "{beyond_last}");
+    let in_first = messages_of_gather("{{ exports[0].labels.dc }}", &[]).concat();
+    assert!(in_first.ends_with("fields.value, labels.role"), "{in_first}");
 }
 
 #[test]

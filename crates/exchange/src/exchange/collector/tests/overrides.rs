@@ -119,7 +119,7 @@ fn missing_label_holds_only_its_export() {
     assert_eq!(
         found.messages,
         ["XC05 file[b] from web2 is rejected by rule `r`: template error: labels.mode is \
-             undefined"]
+             undefined; this export has name, kind, host, channel, fields.content, fields.path"]
     );
     assert!(found.held[0].code.degrades());
 }

@@ -59,8 +59,8 @@ use super::mode::Mode;
 use super::overrides::Decided;
 use crate::kind::fields::Reader;
 use crate::kind::{
-    Conduct, Context, FieldDef, FieldError, Harm, Hints, Kind, Outcome, Pace, PathFilter, Power,
-    Relations, Resource, Watch,
+    Conduct, Context, FieldDef, FieldError, Harm, Hints, Kind, KindPaths, Outcome, Pace,
+    PathFilter, Power, Relations, Resource, Watch,
 };
 use crate::machine::atomic_write::blocking;
 use quorate_base::ident::ResourceId;
@@ -124,6 +124,7 @@ const CONDUCT: Conduct = Conduct {
 /// The kind `archive`.
 pub(crate) static KIND: Kind = Kind {
     places: &["path"],
+    paths: Some(KindPaths::PATH),
     inputs: |_| &["source"],
     sealable: &["url"],
     flapping_cause: |_| Some("another program may be changing an unpacked file; list it in `once`"),
