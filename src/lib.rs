@@ -25,13 +25,14 @@
 //! );
 //! ```
 //!
-//! A crate that depends on this library needs the program `protoc` to build, because the dependency
-//! `etcd-client` runs it. On Debian, install `protobuf-compiler` and `libprotobuf-dev`. quorate's
-//! own build avoids `protoc` with a patch, but cargo does not apply that patch to other workspaces.
+//! Only what this example needs stays the same between versions, together with `yaml::check`, the
+//! other formats of [`picture`], and host names. Every other name is internal, and any type may get
+//! more fields or variants. `ARCHITECTURE.md` is the map of the code.
 //!
-//! Some public modules are not listed on this page. They are meant only for the project's own
-//! programs and tests, and can change at any time. `ARCHITECTURE.md` is the map of the code.
+//! The dependency `etcd-client` runs the program `protoc` in its build. To do without it, copy the
+//! section `[patch.crates-io]` from quorate's `Cargo.toml` into your workspace, and adjust it.
 
+#![expect(missing_docs, reason = "a name that only the tests use may speak for itself")]
 // Avoid `println!`, which panics if the reader has closed the pipe, as in `| head`.
 #![cfg_attr(not(test), warn(clippy::print_stdout, clippy::print_stderr))]
 
@@ -39,92 +40,17 @@
 // variable, so cargo rebuilds the library when that path changes.
 const _: Option<&str> = option_env!("QUORATE_CHECKOUT");
 
-#[doc(hidden)]
 pub mod agent;
-#[doc(hidden)]
 pub mod cli;
 mod colour;
 mod fleet;
 mod installation;
-#[doc(hidden)]
 pub mod protocol;
 mod stderr;
 
-// For the project's own programs and tests.
-#[doc(hidden)]
-pub use {
-    quorate_base::{events, facts, metrics, seal, store},
-    quorate_cluster as cluster,
-    quorate_exchange::{deploy, exchange, gate, jobs, locks, questions, turns},
-    quorate_resources::{engine, kind},
-    quorate_template::matching,
-};
-
-// What other programs may use. The lists are explicit, so that a name that one crate opens for
-// another does not become a promise.
-
-/// Diagnostics about a text, such as a graph file: what is wrong, where, and how to fix it.
-pub mod diag {
-    pub use quorate_base::diag::{
-        Diagnostic, Severity, Sources, Span, nearest, render, render_for_log, sort, suggest,
-    };
-}
-
-/// Names: resource ids, host names, and their encoding in store keys.
-pub mod ident {
-    pub use quorate_base::ident::{
-        HostName, HostNameError, Lenient, NAME_BYTES_MAX, ResourceId, counted, decode_segment,
-        encode_segment, shown,
-    };
-}
-
-/// The data types for the parts of a graph file: fields, meta parameters, lifetimes and collect
-/// rules.
-pub mod spec {
-    pub use quorate_base::spec::{
-        CollectRule, Export, Fields, FullRule, HostSelector, Limit, Meta, Receive, ReceiveSpec,
-        Retry, Semaphore, SemaphoreError, Terms, Value,
-    };
-
-    /// A collect rule in quorate's format, which has more options than mgmt's.
-    pub mod rule {
-        pub use quorate_base::spec::rule::{
-            Conflict, Consent, Expect, FullRule, Gather, Gone, HostSelector, LabelTest, Lifetime,
-            Matcher, Own, PolicyRule, Reference, Take, Terms, Wait, Where, duration, label,
-            mention, seconds,
-        };
-    }
-}
-
-/// The graph: resources in the order in which they run, ready for the engine.
-pub mod graph {
-    pub use quorate_resources::graph::{
-        Built, Collected, Compiled, Edge, EdgeOrigin, EdgeSpec, FieldMistake, Graph, Origin,
-        PathOf, Program, ResourceSpec, Vertex, add_automatic_edges, amend, amend_collected,
-        compile, compile_with, declared_cycles, ranks, stated_edges,
-    };
-}
-
-/// Renders a graph in several formats.
-pub mod picture {
-    pub use quorate_resources::picture::{
-        Link, Node, Picture, Standing, dot, mermaid, of, svg, text,
-    };
-}
-
-/// Converts the text of a graph file to a `Program`, and finds all mistakes with their positions.
-pub mod yaml {
-    pub use quorate_site::yaml::{
-        TEXT_BYTES_MAX, check, parse, parse_with, policy, policy_text, role_schema, rules, schema,
-        site_schema,
-    };
-}
-
-/// Expands a site for one host into a `Program`.
-pub mod expand {
-    pub use quorate_site::expand::{
-        Expansion, Files, Host, Memo, OVERRIDE_KEYS, Private, ROLE_KEYS, Reading, ResourceStory,
-        Roles, SECRET_BYTES_MAX, SITE_KEYS, Secret, SecretHolders, Source, Step, Story, USE_KEYS,
-        VariableStory, is_site, without_stamps,
-    };
-}
+pub use quorate_base::{diag, events, facts, ident, metrics, seal, spec, store};
+pub use quorate_cluster as cluster;
+pub use quorate_exchange::{deploy, exchange, gate, jobs, locks, questions, turns};
+pub use quorate_resources::{engine, graph, kind, picture};
+pub use quorate_site::{expand, yaml};
+pub use quorate_template::matching;

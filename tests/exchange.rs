@@ -23,10 +23,11 @@ use quorate::exchange::roster::interest::Interest;
 use quorate::ident::HostName;
 use quorate::matching::ThisHost;
 use quorate::protocol::status::StoreState;
-use quorate::spec::{CollectRule, Fields, Value};
+use quorate::spec::{Fields, Value};
 use quorate::store::{
     Committed, LeaseId, Op, Snapshot, Store, StoreError, Txn, WATCH_QUEUE, WatchReceiver,
 };
+use quorate_template::CollectRule;
 use tokio::sync::watch;
 use tokio::time::timeout;
 

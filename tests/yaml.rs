@@ -79,10 +79,10 @@ fn answer(path: &Path) -> String {
     }
     for rule in &program.collect {
         match rule {
-            quorate::spec::CollectRule::Legacy { kind, pattern, .. } => {
+            quorate_template::CollectRule::Legacy { kind, pattern, .. } => {
                 writeln!(out, "collect {kind} {pattern:?}").expect("it does");
             }
-            quorate::spec::CollectRule::Full(rule) => {
+            quorate_template::CollectRule::Full(rule) => {
                 writeln!(out, "collect {rule:?}").expect("it does");
             }
         }

@@ -18,7 +18,7 @@ fuzz_target!(|text: &str| {
     match Semaphore::parse(text) {
         Ok(lock) => {
             assert!(good, "{text:?} was taken");
-            assert_eq!(lock.name().as_ref(), text);
+            assert_eq!(lock.name(), Some(text));
             assert_eq!(lock.count().to_string(), count.trim_start_matches('0'));
         }
         Err(why) => assert!(!good, "{text:?} was refused: {why}"),

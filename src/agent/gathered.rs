@@ -3,10 +3,10 @@
 use serde::{Deserialize, Serialize};
 
 use quorate_base::secrets;
-use quorate_base::spec::CollectRule;
 use quorate_resources::graph::{Graph, Program};
 use quorate_resources::kind::{lets_all_read, str_field};
 use quorate_resources::picture::Picture;
+use quorate_template::CollectRule;
 
 /// A longer content is left out.
 const CONTENT_BYTES_MAX: usize = 64 << 10;

@@ -6,12 +6,11 @@ use std::path::PathBuf;
 
 use quorate_base::ident::ResourceId;
 use quorate_base::secrets;
-use quorate_base::spec::CollectRule;
 use quorate_resources::graph::{Graph, Origin, Program, Vertex};
 use quorate_resources::kind::str_field;
 use quorate_resources::kind::value::{ANY, SECRET};
 use quorate_site::expand::SecretHolders;
-use quorate_template::Bindings;
+use quorate_template::CollectRule;
 
 /// The paths decide, because an edit without a secret may run first and create the file.
 pub(super) fn of(graph: &Graph, program: &Program, holders: &SecretHolders) -> BTreeSet<PathBuf> {
@@ -19,7 +18,7 @@ pub(super) fn of(graph: &Graph, program: &Program, holders: &SecretHolders) -> B
     let mut kinds = BTreeSet::new();
     for rule in program.collect.iter().filter(|_| holders.has_rule) {
         if let CollectRule::Full(rule) = rule
-            && Bindings::of(rule).is_some_and(|it| it.is_hidden)
+            && rule.bindings.as_ref().is_some_and(|bindings| bindings.is_hidden)
         {
             match &rule.gather {
                 Some(gather) => kinds.extend([gather.id.kind()]),

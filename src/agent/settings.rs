@@ -107,7 +107,7 @@ impl Settings {
         Overrides {
             noop: self.noop,
             noop_kinds: self.noop_kinds.clone(),
-            lock: self.sema.map(Semaphore::anonymous),
+            lock: self.sema.map(Semaphore::Global),
         }
     }
 }

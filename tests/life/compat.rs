@@ -453,20 +453,6 @@ mod library {
     }
 }
 
-/// This stops compiling if a public struct gets a field.
-// tier: full
-#[test]
-fn released_rule_can_be_built_with_a_struct_literal() {
-    use quorate::spec::FullRule;
-    let usual = FullRule::new("r", vec!["file".to_owned()], Default::default());
-    macro_rules! rebuilt {
-        ($($field:ident)*) => { FullRule { $($field: usual.$field.clone()),* } };
-    }
-    let rule = rebuilt!(id hosts kinds channels own filter last take name into set unset meta within
-        allow conflict gone expect wait after before notify gather span);
-    assert_eq!(rule, usual);
-}
-
 // tier: full
 #[test]
 fn released_library_example_builds_and_prints_the_same() {

@@ -45,7 +45,6 @@ impl ResourceId {
     }
 
     /// The result of `to_string`, with a single allocation.
-    #[doc(hidden)]
     pub fn text(&self) -> String {
         let mut text = String::with_capacity(self.kind().len() + self.name().len() + 2);
         text.extend([self.kind(), "[", self.name(), "]"]);

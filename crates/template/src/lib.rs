@@ -10,6 +10,7 @@
 //! | `names`, `built_in` | resolve and check the names that a site's template reads |
 //! | `lint`, `places` | find mistakes without values, and locate them in their files |
 //! | `value`, `vars`, `bindings` | values at rest, during an evaluation, and inside a rule |
+//! | `rule` | a collect rule, with its templates as texts |
 //! | `eval/`, `filters/` | evaluate the tree |
 
 #![expect(missing_docs, reason = "a name that only the crates above use may speak for itself")]
@@ -26,6 +27,7 @@ mod names;
 mod numeral;
 mod parse;
 mod places;
+mod rule;
 mod site;
 mod tree;
 mod value;
@@ -42,6 +44,7 @@ pub use lint::{EXPORT_NAMES, Use};
 pub use names::{Declared, RAW, Read, known};
 pub use parse::{Includes, Origin, is_template};
 pub use places::Texts;
+pub use rule::{CollectRule, FullRule};
 pub use site::{Bound, SiteTemplate, Wanted, Work};
 pub use value::{Dict, Named, Value};
 pub use vars::{Subject, ThisHost, Vars};

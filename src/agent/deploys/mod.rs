@@ -24,13 +24,13 @@ use self::storage::Storage;
 use super::graph_file::read::{FileRefused, ParsedFile};
 use super::settings::{Input, Settings};
 use quorate_base::events::{Action, Event, Kind, journal};
-use quorate_base::spec::CollectRule;
 use quorate_base::store::Store;
 use quorate_base::task;
 use quorate_cluster::ClusterStatus;
 use quorate_cluster::runtime::fault;
 use quorate_exchange::deploy::RunningDeploy;
 use quorate_exchange::exchange::convergence::{Pause, RejectedDeploy};
+use quorate_template::CollectRule;
 
 /// The result of loading a deploy. Holds either the parsed graph file or an error.
 pub(super) struct Prepared {

@@ -12,7 +12,6 @@ use super::storage::Storage;
 use crate::agent::graph_file::read::{self, FileRefused, ParsedFile};
 use crate::agent::graph_file::site::{self, LoadedSite, Secrets};
 use quorate_base::ident::HostName;
-use quorate_base::spec::CollectRule;
 use quorate_base::store::Store;
 use quorate_base::task;
 use quorate_cluster::runtime::fault;
@@ -20,6 +19,7 @@ use quorate_exchange::deploy::sealed::Sealed;
 use quorate_exchange::deploy::{DeployRecord, DeployedFiles, Directory, Input, RunningDeploy};
 use quorate_protocol::verdict::{WaitCause, WaitReason};
 use quorate_site::expand::{CompiledRoles, Source};
+use quorate_template::CollectRule;
 
 /// A parsed graph file with its warnings, or the reason why it is rejected.
 type Loaded = Result<(ParsedFile, String), FileRefused>;

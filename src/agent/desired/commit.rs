@@ -9,12 +9,12 @@ use super::{Desired, Effect, Message, Newest, Run, Task};
 use crate::agent::graph_file::read::{FileRefused, ParsedFile};
 use crate::agent::puppet::exports_for;
 use quorate_base::collections::CollectMap as _;
-use quorate_base::spec::CollectRule;
 use quorate_exchange::desired::Plan;
 use quorate_resources::engine::Engine;
 use quorate_resources::graph::catalog;
 use quorate_resources::kind::puppet::{Exports, PUPPET};
 use quorate_site::expand::OUTPUT;
+use quorate_template::CollectRule;
 
 /// How long a role without a result holds up the agent, to get its first answers. Nearly all take
 /// milliseconds, so no graph runs in which the role only waits.

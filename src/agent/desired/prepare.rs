@@ -12,7 +12,6 @@ use crate::protocol::status::StoreState;
 use quorate_base::diag::{Diagnostic, Span};
 use quorate_base::facts::Facts;
 use quorate_base::ident::ResourceId;
-use quorate_base::spec::CollectRule;
 use quorate_exchange::desired::own_exports::OwnExports;
 use quorate_exchange::desired::{Input, Overrides, Plan, Planner};
 use quorate_exchange::exchange::Site;
@@ -22,6 +21,7 @@ use quorate_resources::graph::{ResourceSpec, Vertex};
 use quorate_resources::kind::puppet::catalog::Installation;
 use quorate_site::expand::mcl::{Answers, Mode, Queries};
 use quorate_site::mcl::Query;
+use quorate_template::CollectRule;
 use quorate_template::matching::ThisHost;
 
 /// The settings of the agent that decisions depend on.

@@ -13,7 +13,7 @@ use tokio::sync::{mpsc, watch};
 use super::Trust;
 use crate::agent::requests::site::SiteRequests;
 use quorate_base::ident::HostName;
-use quorate_base::spec::{CollectRule, HostSelector};
+use quorate_base::spec::HostSelector;
 use quorate_base::state_file::{self, Survives, write_from_task};
 use quorate_base::store::follow::{FollowEvent, follow};
 use quorate_base::store::host_settings;
@@ -28,6 +28,7 @@ use quorate_exchange::exchange::Site;
 use quorate_exchange::exchange::site::hosts::SiteRecords;
 use quorate_exchange::exchange::site::policy;
 use quorate_resources::graph::{Program, ResourceSpec};
+use quorate_template::CollectRule;
 
 /// The file in the state directory that caches host labels, decommissioned hosts and the policy.
 pub(crate) const FILE: &str = "site.json";

@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::*;
-use quorate_base::spec::{CollectRule, Fields, HostSelector, Value};
+use quorate_base::spec::{Fields, HostSelector, Value};
 use quorate_base::store::host_settings;
 use quorate_base::store::memory::MemoryStore;
 use quorate_base::store::{
@@ -21,6 +21,7 @@ use quorate_exchange::exchange::publish::plan::Sealing;
 use quorate_exchange::exchange::records::keys;
 use quorate_exchange::exchange::records::record::Life;
 use quorate_exchange::exchange::{Address, Content, Export, ExportTopic};
+use quorate_template::CollectRule;
 use quorate_template::matching::ThisHost;
 
 mod failures;

@@ -20,12 +20,12 @@ use quorate_base::collections::CollectMap as _;
 use quorate_base::diag::{self, Diagnostic, Severity, Sources};
 use quorate_base::ident::HostName;
 use quorate_base::secrets::age;
-use quorate_base::spec::CollectRule;
 use quorate_base::text::decode;
 use quorate_exchange::deploy::{Directory, RunningDeploy};
 use quorate_resources::graph::{PathOf, Program, ResourceSpec};
 use quorate_site::expand::{self, Reading, Roles};
 use quorate_site::yaml::{self, TEXT_BYTES_MAX};
+use quorate_template::CollectRule;
 
 /// A parsed graph file.
 #[derive(Clone, Debug)]

@@ -12,12 +12,13 @@ use quorate_base::collections::CollectMap as _;
 use quorate_base::diag::{self, Diagnostic, Sources, Span};
 use quorate_base::facts::Facts;
 use quorate_base::ident::ResourceId;
-use quorate_base::spec::{CollectRule, UndoPolicy};
+use quorate_base::spec::UndoPolicy;
 use quorate_exchange::deploy::sealed::Sealed;
 use quorate_resources::graph::{Graph, PackageOrder, Program, ResourceSpec};
 use quorate_resources::kind::ledger::digest;
 use quorate_site::expand::mcl::{Answers, Mode, Queries};
 use quorate_site::expand::{Expansion, Host, Memo, Private, Reading, SecretHolders, Source};
+use quorate_template::CollectRule;
 use quorate_template::matching::ThisHost;
 
 /// A compiled site, and the result of its last expansion. Clones share the site.

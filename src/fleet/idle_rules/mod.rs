@@ -19,11 +19,12 @@ use crate::fleet::findings::Findings;
 use quorate_base::diag::{Diagnostic, Sources, Span};
 use quorate_base::facts::Facts;
 use quorate_base::ident::{HostName, shown};
-use quorate_base::spec::{FullRule, HostSelector};
+use quorate_base::spec::HostSelector;
 use quorate_exchange::exchange::{Export, Site};
 use quorate_resources::graph::Program;
 use quorate_resources::kind::puppet::PUPPET;
 use quorate_site::expand::{Host, Memo, Source};
+use quorate_template::FullRule;
 use quorate_template::matching::{ThisHost, is_among};
 
 /// The rules for which no export has been found yet. Add all rules first, and then the exports.

@@ -7,9 +7,9 @@ use super::offer::{Offer, SurveyedHost, has_placeholder};
 use quorate_base::diag::nearest;
 use quorate_base::ident::{HostName, listed, shown};
 use quorate_base::spec::rule::{LabelTest, Matcher, Own, Where};
-use quorate_base::spec::{Fields, FullRule, HostSelector};
+use quorate_base::spec::{Fields, HostSelector};
 use quorate_exchange::exchange::DEFAULT_CHANNEL;
-use quorate_template::Bindings;
+use quorate_template::FullRule;
 use quorate_template::matching::{Filter, Globs, Pattern, Subject, ThisHost, is_among};
 
 /// One reason why a rule does not select an export.
@@ -88,13 +88,13 @@ pub(super) struct RuleSelection {
 
 impl RuleSelection {
     pub(super) fn of(rule: &Arc<FullRule>) -> Self {
-        let bindings = Bindings::of(rule);
+        let bindings = rule.bindings.as_ref();
         let mut conditions = Vec::new();
         let mut open = vec![&rule.filter];
         while let Some(condition) = open.pop() {
             if let Where::All(list) = condition {
                 open.extend(list.iter().rev());
-            } else if let Ok(filter) = Filter::of_rule(condition, bindings.as_ref()) {
+            } else if let Ok(filter) = Filter::of_rule(condition, bindings) {
                 conditions.push((condition.clone(), filter));
             }
         }
@@ -124,7 +124,7 @@ impl RuleSelection {
     fn host_matchers(&self) -> Vec<&Matcher> {
         let mut all = Vec::new();
         for (condition, _) in &self.conditions {
-            if let Where::Host(matcher) = condition {
+            if let Where::Host(matcher) | Where::HostGroup { hosts: matcher, .. } = condition {
                 all.push(matcher);
             }
         }
@@ -212,7 +212,9 @@ impl RuleSelection {
         let mut all: Vec<Exclusion> = Vec::new();
         for (condition, filter) in &self.conditions {
             let is_known = match condition {
-                Where::Host(_) => is_host_decisive && !all.iter().any(Exclusion::is_about_host),
+                Where::Host(_) | Where::HostGroup { .. } => {
+                    is_host_decisive && !all.iter().any(Exclusion::is_about_host)
+                }
                 Where::Name(_) => is_name_decisive && offer.name.is_some(),
                 _ => all_leaves(condition, &|leaf| knows(offer, leaf)),
             };
@@ -232,13 +234,13 @@ fn explained(condition: &Where, why: String, subject: &Subject<'_>) -> Exclusion
             let cause = if is_near { ExclusionCause::Typo } else { ExclusionCause::Name };
             Exclusion::new(cause, format!("its {why}"))
         }
-        Where::Host(matcher) => match matcher.groups().as_deref() {
-            None => Exclusion::new(ExclusionCause::NamedHost, format!("its {why}")),
-            Some([group]) => {
+        Where::Host(_) => Exclusion::new(ExclusionCause::NamedHost, format!("its {why}")),
+        Where::HostGroup { groups, .. } => match &groups[..] {
+            [group] => {
                 let text = format!("its host is not in the group {group} of `host_groups`");
                 Exclusion::new(ExclusionCause::OtherHost, text)
             }
-            Some(groups) => {
+            groups => {
                 let text = format!("its host is not in all of the groups {}", listed(groups));
                 let each = Vec::from_iter(groups.iter().map(|it| format!("{{host_groups: {it}}}")));
                 Exclusion::new(ExclusionCause::OtherHost, text).with_advice(format!(
@@ -264,7 +266,7 @@ fn may_receive(collector: &SurveyedHost, to: &HostSelector) -> bool {
 fn knows(offer: &Offer, leaf: &Where) -> bool {
     match leaf {
         Where::Name(_) => offer.name.is_some() && offer.name_pattern.is_none(),
-        Where::Host(_) => offer.host_pattern.is_none(),
+        Where::Host(_) | Where::HostGroup { .. } => offer.host_pattern.is_none(),
         Where::Label(..) => offer.labels.is_some(),
         Where::HostLabel(..) => offer.host_labels.is_some(),
         Where::Field(..) => offer.fields.is_some(),
@@ -290,6 +292,7 @@ fn matcher_of(leaf: &Where) -> Option<&Matcher> {
     match leaf {
         Where::Name(matcher)
         | Where::Host(matcher)
+        | Where::HostGroup { hosts: matcher, .. }
         | Where::Field(_, matcher)
         | Where::Label(_, LabelTest::Matches(matcher))
         | Where::HostLabel(_, LabelTest::Matches(matcher)) => Some(matcher),

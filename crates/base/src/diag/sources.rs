@@ -28,7 +28,6 @@ impl Sources {
     }
 
     /// Like [`Sources::add`], but the offset is a multiple of `alignment`, which must not be 0.
-    #[doc(hidden)]
     pub fn add_aligned(&mut self, name: &str, text: String, alignment: usize) -> usize {
         // The gap keeps the end of one file apart from the start of the next.
         let end = self.0.last().map_or(0, |last| last.start + last.text.len() + 1);
@@ -46,7 +45,6 @@ impl Sources {
     }
 
     /// The texts of all files.
-    #[doc(hidden)]
     pub fn texts(&self) -> impl Iterator<Item = &str> {
         self.0.iter().map(|file| file.text.as_str())
     }
@@ -57,7 +55,6 @@ impl Sources {
     }
 
     /// The span of `needle` inside the span `within`, after `skipped` other matches.
-    #[doc(hidden)]
     pub fn find(&self, within: Span, needle: &str, skipped: usize) -> Option<Span> {
         let (_, text, local) = self.locate(within);
         let text = text.get(local.start..local.end)?;

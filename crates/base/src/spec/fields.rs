@@ -74,7 +74,6 @@ impl Fields {
 
     /// The names of all fields that `work` looks up. A test finds misspelt names with this.
     #[cfg(debug_assertions)]
-    #[doc(hidden)]
     pub fn names_read_by(work: impl FnOnce()) -> Vec<String> {
         READ.set(Some(Vec::new()));
         work();

@@ -46,13 +46,11 @@ impl Lifetime {
     }
 
     /// Whether the lifetime is shorter than ten seconds.
-    #[doc(hidden)]
     pub fn is_short(self) -> bool {
         matches!(self, Lifetime::For(seconds) if seconds < Lifetime::OLDER_SECONDS_MIN)
     }
 
     /// The nearest lifetime that older agents can read.
-    #[doc(hidden)]
     #[must_use]
     pub fn for_older_agents(self) -> Self {
         if self.is_short() { Lifetime::For(Lifetime::OLDER_SECONDS_MIN) } else { self }

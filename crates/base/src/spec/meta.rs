@@ -18,7 +18,7 @@ pub struct Meta {
     pub retry: Retry,
     /// Whether a successful run resets the count of used retries to zero.
     pub retryreset: bool,
-    /// The delay before each retry. It is `Duration::MAX` if the file says `retry: 0`.
+    /// The delay before each retry.
     pub delay: Duration,
     /// Runs the resource at this interval instead of watching it.
     pub poll: Option<Duration>,
@@ -40,7 +40,7 @@ impl Default for Meta {
     fn default() -> Self {
         Meta {
             noop: false,
-            retry: Retry::Times(0),
+            retry: Retry::Unset,
             retryreset: true,
             delay: Duration::ZERO,
             poll: None,
@@ -54,27 +54,11 @@ impl Default for Meta {
     }
 }
 
-/// The [`Meta::delay`] of a resource with `retry: 0`. No file can ask for such a delay.
-const NEVER: Duration = Duration::MAX;
-
 impl Meta {
-    /// Turns off all retries, including those that an agent makes by default.
-    #[doc(hidden)]
-    pub fn forbid_retries(&mut self) {
-        self.retry = Retry::Times(0);
-        self.delay = NEVER;
-    }
-
-    /// Whether `retry` is unset, so that the agent decides which failures it retries.
-    #[doc(hidden)]
-    pub fn has_default_retries(&self) -> bool {
-        self.retry == Retry::Times(0) && self.delay != NEVER
-    }
-
-    /// Whether these parameters are `other` with `retry: 0` added.
-    #[doc(hidden)]
+    /// Whether these parameters are `other` with `retry: 0` added, which makes `delay` pointless.
     pub fn only_forbids_retries_of(&self, other: &Meta) -> bool {
-        other.has_default_retries() && *self == Meta { delay: NEVER, ..other.clone() }
+        other.retry == Retry::Unset
+            && *self == Meta { retry: Retry::Times(0), delay: self.delay, ..other.clone() }
     }
 
     /// Adds a lock, unless it is already in the list.
@@ -98,7 +82,7 @@ impl fmt::Debug for Meta {
         };
         show("retry", self.retry != usual.retry, &self.retry);
         show("retryreset", self.retryreset != usual.retryreset, &self.retryreset);
-        show("delay", self.delay != usual.delay && self.delay != NEVER, &self.delay);
+        show("delay", self.delay != usual.delay, &self.delay);
         show("poll", self.poll != usual.poll, &self.poll);
         show("limit", self.limit != usual.limit, &self.limit);
         show("sema", self.sema != usual.sema, &self.sema);
@@ -112,6 +96,8 @@ impl fmt::Debug for Meta {
 /// How many times a failed run is retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Retry {
+    /// The file has no `retry`, so the agent decides which failures it retries.
+    Unset,
     /// Retry at most this many times.
     Times(u16),
     /// Until a run succeeds.
@@ -146,12 +132,16 @@ impl Limit {
     }
 }
 
-/// A lock that limits how many resources can run at once. Locks are compared by their full text,
-/// `NAME` or `NAME:COUNT`. For example, `a` and `a:1` are different locks.
+/// A lock that limits how many resources can run at once.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Semaphore {
-    name: Arc<str>,
-    count: u32,
+pub enum Semaphore {
+    /// The lock of `--sema`. All resources share it, so at most this many run at once.
+    Global(u32),
+    /// The lock of all vertices of Puppet's catalog, which run one at a time.
+    Catalog,
+    /// A lock that a file names. `name` is the full text, `NAME` or `NAME:COUNT`, so `a` and `a:1`
+    /// are different locks.
+    Declared { name: Arc<str>, count: u32 },
 }
 
 /// An error from parsing a lock, which is written as `NAME` or `NAME:COUNT`.
@@ -191,41 +181,33 @@ impl Semaphore {
         if count == 0 {
             return Err(SemaphoreError::Count);
         }
-        Ok(Semaphore { name: text.into(), count })
+        Ok(Semaphore::Declared { name: text.into(), count })
     }
 
-    /// Creates the unnamed semaphore for `--sema`. All resources share it, so at most `count`
-    /// resources run at once.
-    pub fn anonymous(count: u32) -> Self {
-        Semaphore { name: format!(":{count}").into(), count: count.max(1) }
-    }
-
-    /// The lock of all vertices of Puppet's catalog. No file can name it.
-    #[doc(hidden)]
-    pub fn of_catalog() -> Self {
-        Semaphore { name: ":puppet".into(), count: 1 }
-    }
-
-    /// Whether a file has named the lock, in contrast to those that the agent adds.
-    #[doc(hidden)]
-    pub fn is_declared(&self) -> bool {
-        !self.name.starts_with(':')
-    }
-
-    /// The lock's name as written, including any `:COUNT`.
-    pub fn name(&self) -> &Arc<str> {
-        &self.name
+    /// The name of a declared lock as written, including any `:COUNT`.
+    pub fn name(&self) -> Option<&str> {
+        match self {
+            Semaphore::Declared { name, .. } => Some(name),
+            Semaphore::Global(_) | Semaphore::Catalog => None,
+        }
     }
 
     /// How many runs can hold the lock at once. At least one.
     pub fn count(&self) -> u32 {
-        self.count
+        match self {
+            Semaphore::Global(count) | Semaphore::Declared { count, .. } => (*count).max(1),
+            Semaphore::Catalog => 1,
+        }
     }
 }
 
 impl fmt::Debug for Semaphore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(&self.name, f)
+        match self {
+            Semaphore::Global(count) => write!(f, "Global({count})"),
+            Semaphore::Catalog => f.write_str("Catalog"),
+            Semaphore::Declared { name, .. } => fmt::Debug::fmt(name, f),
+        }
     }
 }
 
@@ -239,7 +221,7 @@ mod tests {
     fn lock_name_is_the_whole_text_and_its_count_defaults_to_one() {
         for (text, count) in [("a", 1), ("a:1", 1), ("a:3", 3), ("a:b:2", 2), ("1a", 1)] {
             let lock = Semaphore::parse(text).unwrap();
-            assert_eq!((&**lock.name(), lock.count()), (text, count));
+            assert_eq!((lock.name(), lock.count()), (Some(text), count));
         }
         assert_ne!(Semaphore::parse("a"), Semaphore::parse("a:1"), "two locks");
     }
@@ -279,7 +261,7 @@ mod tests {
         #[test]
         fn any_text_is_a_lock_or_not_without_a_panic(text in "\\PC{0,12}|[a:0-9]{0,12}") {
             if let Ok(lock) = Semaphore::parse(&text) {
-                prop_assert!(lock.count() > 0 && **lock.name() == text);
+                prop_assert!(lock.count() > 0 && lock.name() == Some(&*text));
             }
         }
     }

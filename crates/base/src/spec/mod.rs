@@ -19,7 +19,7 @@ mod undo_policy;
 pub use fields::Fields;
 pub use health_terms::HealthTerms;
 pub use meta::{Limit, Meta, Retry, Semaphore, SemaphoreError};
-pub use rule::{FullRule, HostSelector, Terms};
+pub use rule::{HostSelector, Terms};
 pub use undo_policy::{UndoPolicy, UndoTerms, UndoWhen};
 
 /// The value of one field. The value already has the type that the resource kind declares for this
@@ -39,7 +39,6 @@ pub enum Value {
 }
 
 impl Value {
-    #[doc(hidden)]
     pub fn to_json(&self) -> serde_json::Value {
         match self {
             Value::Bool(flag) => (*flag).into(),
@@ -87,35 +86,4 @@ pub struct ReceiveSpec {
     pub span: Span,
     /// The position of the sending resource's name in the graph file.
     pub from_span: Span,
-}
-
-/// One rule from the list `collect` in a graph file.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum CollectRule {
-    /// A rule in the format of mgmt, `{kind, pattern}`. It selects every export of the kind.
-    /// Despite its name, `pattern` is not a filter: it sets the target directory of a `file`.
-    Legacy {
-        /// The resource kind that the rule selects.
-        kind: String,
-        /// The directory for collected files, with a trailing slash. It replaces the directory in
-        /// the exported path.
-        pattern: Option<String>,
-        /// The position of the rule in the file.
-        span: Span,
-    },
-    /// A rule that selects and rewrites exports.
-    Full(Arc<FullRule>),
-}
-
-impl CollectRule {
-    /// Whether the rule may select exports of this kind.
-    pub fn takes(&self, kind: &str) -> bool {
-        match self {
-            CollectRule::Legacy { kind: own, .. } => own == kind,
-            CollectRule::Full(rule) => match &rule.gather {
-                Some(gather) => gather.id.kind() == kind,
-                None => rule.kinds.iter().any(|own| own == kind),
-            },
-        }
-    }
 }

@@ -1,5 +1,5 @@
-//! A collect rule in quorate's format, which has more options than mgmt's. Patterns and templates
-//! are stored as strings; the `matching` module compiles them.
+//! The parts of a collect rule, and the terms of an export. Patterns and templates are stored as
+//! strings; the `matching` module compiles them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -7,143 +7,8 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 pub use super::lifetime::{Lifetime, duration, seconds};
-use super::{Meta, Value};
-use crate::collections::CollectMap as _;
-use crate::diag::Span;
+use super::{HealthTerms, Value};
 use crate::ident::ResourceId;
-
-/// A collect rule that can filter and rewrite exports.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FullRule {
-    /// The name by which messages and other rules refer to this rule. It is set with the key
-    /// `rule`. By default, a rule is named after its position, such as `collect[2]`.
-    pub id: Arc<str>,
-    /// The hosts that use the rule. `None` means all hosts.
-    pub hosts: Option<HostSelector>,
-    /// The resource kinds that the rule selects.
-    pub kinds: Vec<String>,
-    /// The channels that the rule selects exports from.
-    pub channels: Vec<String>,
-    /// Whether the rule selects the collecting host's own exports.
-    pub own: Own,
-    /// The condition that an export must meet to be selected.
-    pub filter: Where,
-    /// Whether later rules skip the exports that this rule selects.
-    pub last: bool,
-    /// The exported fields that the rule keeps.
-    pub take: Take,
-    /// The template for the collected resource's name on this host.
-    pub name: Option<String>,
-    /// The target directory. It replaces the directory part of an exported path, as `pattern` does
-    /// in mgmt.
-    pub into: Option<String>,
-    /// Fields that the rule sets. Their string values are templates.
-    pub set: BTreeMap<String, Value>,
-    /// Fields that the rule removes.
-    pub unset: Vec<String>,
-    /// The meta parameters of the collected resources.
-    pub meta: Arc<Meta>,
-    /// All paths of the collected resources must stay inside this directory.
-    pub within: Option<String>,
-    /// The risky effects that the rule explicitly allows.
-    pub allow: BTreeSet<Consent>,
-    /// Which host wins if several hosts export one resource with different values.
-    pub conflict: Conflict,
-    /// What happens to a resource whose export was withdrawn.
-    pub gone: Gone,
-    /// The expected number of exports.
-    pub expect: Expect,
-    /// How long the rule waits for more changes. With `None`, it applies changes immediately.
-    pub wait: Option<Wait>,
-    /// The collected resources run after the resources in this list.
-    pub after: Vec<Reference>,
-    /// The collected resources run before the resources in this list.
-    pub before: Vec<Reference>,
-    /// Like `before`, but a change in a collected resource also refreshes everything in this list.
-    pub notify: Vec<Reference>,
-    /// If set, the rule combines all selected exports into a single resource.
-    pub gather: Option<Gather>,
-    /// The position of the rule in the file.
-    pub span: Span,
-}
-
-impl FullRule {
-    /// The key in [`FullRule::set`] that holds the values of a site. No kind has such a field, so
-    /// no file can set it. A field of `FullRule` would break programs that use a struct literal.
-    #[doc(hidden)]
-    pub const BINDINGS: &'static str = "(site)";
-
-    /// Likewise, the key that stands for `expect.block`.
-    #[doc(hidden)]
-    pub const BLOCK: &'static str = "(block)";
-
-    /// Whether the resources after the rule wait until it has found `expect.min` exports once.
-    #[doc(hidden)]
-    pub fn blocks(&self) -> bool {
-        self.set.get(FullRule::BLOCK) == Some(&Value::Bool(true))
-    }
-
-    /// The fields that the rule sets, without the keys above.
-    #[doc(hidden)]
-    pub fn settings(&self) -> BTreeMap<String, Value> {
-        let reserved = [FullRule::BINDINGS, FullRule::BLOCK];
-        let fields = self.set.iter().filter(|(name, _)| !reserved.contains(&name.as_str()));
-        fields.map(|(name, value)| (name.clone(), value.clone())).collect_map()
-    }
-
-    /// Whether `other`, another version of this rule, selects the same exports.
-    pub fn takes_as(&self, other: &FullRule) -> bool {
-        self.id == other.id
-            && self.hosts == other.hosts
-            && self.kinds == other.kinds
-            && self.channels == other.channels
-            && (self.own, self.last) == (other.own, other.last)
-            && self.filter == other.filter
-    }
-}
-
-impl FullRule {
-    /// Creates a rule that collects all exports of these kinds from the default channel, and does
-    /// not rewrite them.
-    pub fn new(id: &str, kinds: Vec<String>, span: Span) -> Self {
-        FullRule {
-            id: id.into(),
-            hosts: None,
-            kinds,
-            channels: vec!["default".to_owned()],
-            own: Own::Include,
-            filter: Where::All(Vec::new()),
-            last: true,
-            take: Take::All,
-            name: None,
-            into: None,
-            set: BTreeMap::new(),
-            unset: Vec::new(),
-            meta: Arc::default(),
-            within: None,
-            allow: BTreeSet::new(),
-            conflict: Conflict::Hold,
-            gone: Gone::Forget,
-            expect: Expect::default(),
-            wait: None,
-            after: Vec::new(),
-            before: Vec::new(),
-            notify: Vec::new(),
-            gather: None,
-            span,
-        }
-    }
-
-    /// The rule's name for tables, such as `rule vhosts`, or `collect[2]` for an unnamed rule.
-    pub fn label(&self) -> String {
-        label(&self.id)
-    }
-
-    /// The rule's name for messages. See [`mention`].
-    pub fn mention(&self) -> String {
-        mention(&self.id)
-    }
-}
 
 /// Formats a rule ID for messages. The name is put in backticks, so that a name such as `files` is
 /// not mistaken for an ordinary word.
@@ -180,6 +45,13 @@ pub enum Where {
     Name(Matcher),
     /// The name of the exporting host satisfies the matcher.
     Host(Matcher),
+    /// The exporting host is in one of the groups that a site lists in `host_groups`.
+    HostGroup {
+        /// The host patterns of that group.
+        hosts: Matcher,
+        /// All groups of the list, for messages.
+        groups: Vec<String>,
+    },
     /// Tests one label of the export. The string is the label's key.
     Label(String, LabelTest),
     /// Tests one label of the exporting host. The string is the label's key. Operators assign host
@@ -213,22 +85,6 @@ pub enum Matcher {
     Any(Vec<Matcher>),
     /// The text does not satisfy this matcher.
     Not(Box<Matcher>),
-}
-
-impl Matcher {
-    /// A site turns each group in `host_groups` into a list of host patterns. For messages, that
-    /// list starts with this text and the names of all these groups, which no host can match. A
-    /// variant of [`Where`] would break programs that match on that type.
-    #[doc(hidden)]
-    pub const GROUPS: &'static str = "groups: ";
-
-    /// The groups of the `host_groups` that this matcher comes from.
-    #[doc(hidden)]
-    pub fn groups(&self) -> Option<Vec<&str>> {
-        let Matcher::Any(all) = self else { return None };
-        let Matcher::Is(first) = all.first()? else { return None };
-        Some(first.strip_prefix(Matcher::GROUPS)?.split(' ').collect())
-    }
 }
 
 /// Selects hosts.
@@ -360,6 +216,8 @@ pub struct Expect {
     /// When `max_drop` is exceeded, the rule keeps its previous set of exports for this many
     /// seconds.
     pub hold: Option<u64>,
+    /// Whether the resources after the rule wait until it has found `min` exports once.
+    pub block: bool,
 }
 
 /// An entry in a rule's `before`, `after` or `notify`.
@@ -412,6 +270,8 @@ pub struct Terms {
     /// Whether the export is published only after the resource's predecessors have succeeded. If
     /// false, the export is published immediately.
     pub when_ready: bool,
+    /// How the export follows the health of a service, if it has `while`.
+    pub health: Option<HealthTerms>,
 }
 
 static USUAL: LazyLock<Arc<Terms>> = LazyLock::new(Arc::default);
@@ -444,6 +304,7 @@ impl Default for Terms {
             seal: BTreeSet::new(),
             lifetime: Lifetime::Session,
             when_ready: false,
+            health: None,
         }
     }
 }

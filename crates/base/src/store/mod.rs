@@ -12,7 +12,6 @@ use tokio::sync::mpsc;
 pub mod follow;
 pub mod host_settings;
 pub mod memory;
-#[doc(hidden)]
 pub mod read_only;
 pub mod retry;
 

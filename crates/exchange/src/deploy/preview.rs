@@ -32,11 +32,12 @@ use crate::exchange::roster::interest::Interest;
 use crate::exchange::{Content, Export, Exports, Site};
 use quorate_base::diag::Diagnostic;
 use quorate_base::ident::{HostName, ResourceId};
-use quorate_base::spec::{CollectRule, Fields, Value};
+use quorate_base::spec::{Fields, Value};
 use quorate_resources::graph::{self, EdgeOrigin, EdgeSpec, Graph, Program, ResourceSpec, Vertex};
 use quorate_resources::kind::file::template;
 use quorate_resources::kind::ledger;
 use quorate_resources::undo::Coverage;
+use quorate_template::CollectRule;
 use quorate_template::matching::ThisHost;
 
 /// After computing a host's old graph, the preview advances its clock by this much, and then

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use crate::exchange::{Address, Content, Export, Site};
 use quorate_base::diag::Diagnostic;
 use quorate_base::ident::{HostName, ResourceId, counted};
+use quorate_base::spec::Fields;
 use quorate_base::spec::rule::Own;
-use quorate_base::spec::{Fields, FullRule};
 use quorate_resources::graph::{Program, RuleOrder};
-use quorate_template::Bindings;
+use quorate_template::FullRule;
 use quorate_template::matching::{Filter, Subject, ThisHost, is_among};
 
 /// A rule that would wait for ever on a host.
@@ -70,7 +70,7 @@ fn search(
     site: &Site,
     enough: usize,
 ) -> Vec<Deadlock> {
-    if !hosts.iter().any(|(_, program)| program.full_rules().any(|rule| rule.blocks())) {
+    if !hosts.iter().any(|(_, program)| program.full_rules().any(|rule| rule.expect.block)) {
         return Vec::new();
     }
     let (rules, exports) = list(hosts, published, site);
@@ -121,7 +121,7 @@ fn list<'h>(
         let program = program.on_host(me);
         let order = RuleOrder::of(&program);
         let mut later = Vec::new();
-        for rule in program.full_rules().filter(|rule| rule.blocks()) {
+        for rule in program.full_rules().filter(|rule| rule.expect.block) {
             later.push((rules.len(), order.after(&rule.id).resources));
             rules.push(BlockingRule { me, rule: rule.clone() });
         }
@@ -147,7 +147,7 @@ fn list<'h>(
 impl BlockingRule<'_> {
     fn select<'e>(&self, exports: &'e [PlannedExport], site: &Site) -> Vec<&'e PlannedExport> {
         let BlockingRule { me, rule } = self;
-        let Ok(filter) = Filter::of_rule(&rule.filter, Bindings::of(rule).as_ref()) else {
+        let Ok(filter) = Filter::of_rule(&rule.filter, rule.bindings.as_ref()) else {
             return Vec::new();
         };
         let no_fields = Fields::new();

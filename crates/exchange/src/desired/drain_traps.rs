@@ -9,11 +9,12 @@ use crate::exchange::{Address, Content, Export, Site, acks};
 use crate::gate::backends;
 use quorate_base::diag::{Diagnostic, Span};
 use quorate_base::ident::{HostName, ResourceId};
+use quorate_base::spec::HealthTerms;
 use quorate_base::spec::rule::{Gone, Reference};
-use quorate_base::spec::{CollectRule, FullRule, HealthTerms};
 use quorate_resources::graph::{self, Program};
 use quorate_resources::kind::str_field;
 use quorate_template::matching::ThisHost;
+use quorate_template::{CollectRule, FullRule};
 
 /// The warnings about the rules of these hosts, each with the host that has the rule.
 pub fn find(hosts: &[(&ThisHost, &Arc<Program>)], site: &Arc<Site>) -> Vec<(HostName, Diagnostic)> {

@@ -8,9 +8,9 @@ use crate::exchange::collector::{AwaitedExport, EarlierVersion};
 use crate::exchange::publish::plan;
 use crate::exchange::{Address, Content, Export, Policy};
 use quorate_base::ident::ResourceId;
-use quorate_base::spec::FullRule;
 use quorate_resources::graph::{Program, RuleOrder};
 use quorate_site::expand::OUTPUT;
+use quorate_template::FullRule;
 use quorate_template::matching::ThisHost;
 
 /// An export that this host is going to publish.

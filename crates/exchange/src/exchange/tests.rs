@@ -14,9 +14,10 @@ use super::roster::Roster;
 use super::*;
 use quorate_base::diag::Span;
 use quorate_base::ident::{HostName, ResourceId};
-use quorate_base::spec::{CollectRule, Fields, Value};
+use quorate_base::spec::{Fields, Value};
 use quorate_base::store::{Change, Entry, Op};
 use quorate_resources::graph::Program;
+use quorate_template::CollectRule;
 
 fn host(name: &str) -> HostName {
     HostName::parse(name).unwrap()

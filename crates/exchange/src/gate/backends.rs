@@ -41,7 +41,7 @@ pub fn exporters<'p>(program: &'p Program, me: &ThisHost) -> Vec<&'p ResourceSpe
 }
 
 pub fn health_terms(spec: &ResourceSpec) -> Option<HealthTerms> {
-    spec.export.as_ref()?.terms.health()
+    spec.export.as_ref()?.terms.health.clone()
 }
 
 /// The addresses of a host's exports with `while`.

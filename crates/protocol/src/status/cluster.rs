@@ -51,7 +51,6 @@ impl Role {
 
     /// How a status shows the role called `name`. Scripts match the name, so it stays in front of
     /// the book's word.
-    #[doc(hidden)]
     pub fn shown(name: &str) -> &str {
         if name == Role::Volunteer.as_str() { "volunteer (spare)" } else { name }
     }

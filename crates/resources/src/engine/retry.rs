@@ -60,7 +60,7 @@ impl Engine {
 impl Retries {
     /// Schedules a retry after a failed run, unless the retries are used up.
     pub(super) fn schedule_next(&mut self, meta: &Meta, now: Timestamp) {
-        if meta.has_default_retries() {
+        if meta.retry == Retry::Unset {
             let pause = self.allowed.map(|pace| pace.pause(self.defaults_used).max(meta.delay));
             self.next = pause.map(|pause| now.after(pause));
         } else if self.left(meta) != Some(0) {
@@ -72,9 +72,8 @@ impl Retries {
     /// Number of retries that are left; `None` if they are unlimited.
     pub(super) fn left(&self, meta: &Meta) -> Option<u32> {
         match meta.retry {
-            _ if meta.has_default_retries() => None,
             Retry::Times(times) => Some(u32::from(times).saturating_sub(self.used)),
-            Retry::Forever => None,
+            Retry::Unset | Retry::Forever => None,
         }
     }
 }

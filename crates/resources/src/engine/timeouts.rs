@@ -3,6 +3,7 @@
 
 use super::phase::Phase;
 use super::{Command, Engine, Mode, State, Timestamp};
+use quorate_base::spec::Retry;
 
 impl Engine {
     /// Handles all timers that are due.
@@ -38,7 +39,7 @@ impl Engine {
             let used = slot.retries.used;
             slot.add_reason();
             slot.retries.used = used;
-            if slot.meta().has_default_retries() {
+            if slot.meta().retry == Retry::Unset {
                 slot.retries.defaults_used = slot.retries.defaults_used.saturating_add(1);
                 slot.retries.is_default_run = true;
                 slot.routine_check = true;

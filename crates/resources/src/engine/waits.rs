@@ -73,9 +73,7 @@ impl Engine {
     }
 
     fn awaited_sema(&self, slot: &VertexState) -> WaitReason {
-        // The flag `--sema` and a catalog of Puppet use semaphores too, whose names mean nothing.
-        let declared = slot.meta().sema.iter().filter(|sema| sema.is_declared());
-        let names = Vec::from_iter(declared.map(|sema| sema.name()));
+        let names = Vec::from_iter(slot.meta().sema.iter().filter_map(|sema| sema.name()));
         let why = match names[..] {
             [] => "is waiting, because only few resources may run at once".to_owned(),
             _ => format!("is waiting for the `sema` {}", listed(names)),

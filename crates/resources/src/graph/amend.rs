@@ -3,7 +3,7 @@
 //! The functions return `None` if a change may affect other resources. That is the case if a
 //! resource is added or removed, or if its path or its `recv` changes.
 //!
-//! The graph's public type cannot share data between versions, so the agent keeps two copies and
+//! A graph cannot share data between versions, so the agent keeps two copies and
 //! patches the unused one. A host with collect rules always compiles again, because a local
 //! resource can change what a rule collects.
 

@@ -23,7 +23,8 @@ use crate::ledger;
 use quorate_base::diag::{Diagnostic, Span};
 use quorate_base::ident::{ResourceId, listed};
 use quorate_base::spec::rule::{Reference, Terms};
-use quorate_base::spec::{CollectRule, Export, Fields, Meta, Semaphore, Value};
+use quorate_base::spec::{Export, Fields, Meta, Semaphore, Value};
+use quorate_template::CollectRule;
 
 /// The fields of a use.
 const CLASS: &str = "class";
@@ -238,7 +239,7 @@ impl Splice {
         };
         let noop = matches!(work, Work::Resource(declared) if declared.noop);
         let meta =
-            Meta { noop, autoedge: false, sema: vec![Semaphore::of_catalog()], ..Meta::default() };
+            Meta { noop, autoedge: false, sema: vec![Semaphore::Catalog], ..Meta::default() };
         ResourceSpec { meta: Arc::new(meta), ..made }
     }
 

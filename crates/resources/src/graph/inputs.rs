@@ -71,7 +71,6 @@ impl ResourceSpec {
 
     /// Warns about each input file of an exported `file`, because only its path is published.
     /// [`ResourceSpec::locate`] reports the relative paths.
-    #[doc(hidden)]
     pub fn unsent_inputs(&self, kind: &Kind) -> Vec<Diagnostic> {
         let mut found = Vec::new();
         if self.export.is_none() || kind.name() != "file" {

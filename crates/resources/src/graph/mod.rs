@@ -134,6 +134,10 @@ pub enum EdgeOrigin {
     Declared,
     /// The agent derived the edge, for example from a directory and a path inside it.
     Automatic,
+    /// The edge only says which of two edits of a file is written first.
+    WrittenOrder,
+    /// The agent derived the edge, and the later resource runs even if the earlier one has failed.
+    OrderOnly,
 }
 
 /// The field that lists the vertices of Puppet's catalog in their order. If each vertex had its own
@@ -147,10 +151,8 @@ pub(crate) fn order_holder() -> ResourceId {
 
 impl Vertex {
     /// Whether Puppet has compiled the resource.
-    #[doc(hidden)]
     pub fn is_of_catalog(&self) -> bool {
-        !self.meta.sema.is_empty()
-            && self.meta.sema.contains(&quorate_base::spec::Semaphore::of_catalog())
+        self.meta.sema.contains(&quorate_base::spec::Semaphore::Catalog)
     }
 }
 
@@ -205,7 +207,6 @@ impl Graph {
     }
 
     /// The directories whose content is copied from a source.
-    #[doc(hidden)]
     pub fn copied_directories(&self) -> BTreeSet<PathBuf> {
         let copying = self.vertices.values().filter(|vertex| vertex.resource.copies_directory());
         copying.filter_map(|vertex| vertex.resource.hints().path).collect()

@@ -12,16 +12,13 @@ use crate::kind::{ARCHIVE, OtherPackageFile, PROBE, VALIDATE, str_field};
 use crate::kinds::validate::set_of;
 use quorate_base::ident::ResourceId;
 
-/// The name of such an edge.
-const NAME: &str = "order only";
-
 const PACKAGE: &str = "pkg";
 const REPOSITORY: &str = "repository";
 
 impl Edge {
     /// Whether the later resource runs even if the earlier one has failed.
     pub(crate) fn only_orders(&self) -> bool {
-        self.origin == EdgeOrigin::Automatic && self.name.as_deref() == Some(NAME)
+        self.origin == EdgeOrigin::OrderOnly
     }
 }
 
@@ -52,7 +49,7 @@ pub(super) fn add(graph: &mut Graph) {
         if let Some(edge) = graph.edges.get_mut(&ends)
             && edge.origin == EdgeOrigin::Automatic
         {
-            edge.name = Some(NAME.to_owned());
+            edge.origin = EdgeOrigin::OrderOnly;
         }
     }
 }

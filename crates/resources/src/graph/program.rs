@@ -10,10 +10,9 @@ use super::inputs;
 use crate::kind::{self, FieldError, Kind, Resource};
 use quorate_base::diag::{Diagnostic, Severity, Span};
 use quorate_base::ident::{HostName, ResourceId};
-use quorate_base::spec::{
-    CollectRule, Export, Fields, FullRule, HostSelector, Meta, ReceiveSpec, Value,
-};
+use quorate_base::spec::{Export, Fields, HostSelector, Meta, ReceiveSpec, Value};
 use quorate_template::matching::{Scope, Template, ThisHost, Vars, is_among};
+use quorate_template::{CollectRule, FullRule};
 
 /// A cache for the runnable [`Resource`] that is built from a resource's fields.
 ///
@@ -156,7 +155,6 @@ impl ResourceSpec {
 
     /// Like [`ResourceSpec::warnings`], for a resource of a site. Its braces were templates, so
     /// they get no warning.
-    #[doc(hidden)]
     pub fn expanded_warnings(&self, kind: &Kind) -> Vec<Diagnostic> {
         let export = self.export.as_ref().and_then(|it| kind.warning_about(it, &self.fields));
         let found = (kind.warnings)(&self.id, &self.fields).into_iter().chain(export);
@@ -164,7 +162,6 @@ impl ResourceSpec {
     }
 
     /// Warns where the templates of the export give this host a result that cannot be meant.
-    #[doc(hidden)]
     pub fn export_surprises(&self, me: &ThisHost) -> Vec<String> {
         let Some(terms) = self.export.as_ref().map(|export| &export.terms) else {
             return Vec::new();
@@ -186,14 +183,12 @@ impl ResourceSpec {
     }
 
     /// The path of a file whose declared mode keeps other users out.
-    #[doc(hidden)]
     pub fn private_path(&self) -> Option<&str> {
         kind::str_field(&self.fields, "mode").filter(|mode| !kind::lets_all_read(mode))?;
         Some(kind::str_field(&self.fields, "path").unwrap_or(self.id.name()))
     }
 
     /// Warns if the resource edits a generated password into a file that is not private.
-    #[doc(hidden)]
     pub fn open_password(&self, is_private: impl FnOnce(&str) -> bool) -> Option<Diagnostic> {
         self.receives.values().find(|it| it.receive.from.kind() == "password")?;
         let path = kind::str_field(&self.fields, "file").unwrap_or(self.id.name());
@@ -204,19 +199,11 @@ impl ResourceSpec {
     }
 
     /// Whether the resource only stands in for one whose fields are not known.
-    #[doc(hidden)]
     pub fn is_stand_in(&self) -> bool {
         self.fields.contains_key(kind::WAITS)
     }
 
-    /// The former name of [`ResourceSpec::warnings`].
-    #[deprecated(note = "use `warnings`")]
-    pub fn doubts(&self, kinds: &[&Kind]) -> Vec<Diagnostic> {
-        self.warnings(kinds)
-    }
-
     /// Returns the warnings about exporting this resource.
-    #[doc(hidden)]
     pub fn export_warnings(&self, kinds: &[&Kind], export: &Export) -> Vec<Diagnostic> {
         let Some(kind) = find(kinds, &self.id) else { return Vec::new() };
         let found = kind.export_warnings(&self.id, &self.fields, export);
@@ -296,7 +283,6 @@ impl Program {
     }
 
     /// The rules that are not in the short form.
-    #[doc(hidden)]
     pub fn full_rules(&self) -> impl Iterator<Item = &Arc<FullRule>> {
         self.collect.iter().filter_map(|rule| match rule {
             CollectRule::Full(rule) => Some(rule),
@@ -306,7 +292,6 @@ impl Program {
 
     /// The resources that differ from those of `old`, if both programs have the same resources,
     /// edges and exports, and no rules.
-    #[doc(hidden)]
     pub fn edited_since(&self, old: &Program) -> Option<Vec<ResourceSpec>> {
         let is_alike = (&self.name, self.resources.len(), &self.edges)
             == (&old.name, old.resources.len(), &old.edges);

@@ -10,22 +10,17 @@ use super::{Edge, EdgeOrigin, Graph, Origin, Vertex};
 use crate::kind;
 use quorate_base::ident::ResourceId;
 
-/// The name of such an edge.
-const NAME: &str = "written order";
-
 type Successors<'g> = HashMap<&'g ResourceId, Vec<&'g ResourceId>>;
 
 impl Edge {
     /// Whether the edge only says which of two edits of a file is written first.
-    #[doc(hidden)]
     pub fn is_written_order(&self) -> bool {
-        self.origin == EdgeOrigin::Automatic && self.name.as_deref() == Some(NAME)
+        self.origin == EdgeOrigin::WrittenOrder
     }
 }
 
 impl Graph {
     /// The ends of the edges along which a resource waits, apart from the written order.
-    #[doc(hidden)]
     pub fn dependencies(&self) -> impl Iterator<Item = (&ResourceId, &ResourceId)> {
         let edges = self.edges.iter().filter(|(_, edge)| !edge.is_written_order());
         edges.map(|((from, to), _)| (from, to))
@@ -60,12 +55,8 @@ pub(super) fn add<'p>(graph: &mut Graph, written: impl Iterator<Item = &'p Resou
     }
 
     for ends in edges(graph, &edits) {
-        let name = Some(NAME.to_owned());
-        graph.edges.entry(ends).or_insert(Edge {
-            notify: false,
-            origin: EdgeOrigin::Automatic,
-            name,
-        });
+        let edge = Edge { notify: false, origin: EdgeOrigin::WrittenOrder, name: None };
+        graph.edges.entry(ends).or_insert(edge);
     }
 }
 

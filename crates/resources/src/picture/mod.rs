@@ -112,8 +112,10 @@ pub fn of(
     }
     let mut edges: BTreeMap<(ResourceId, ResourceId), Link> = BTreeMap::new();
     for ((from, to), edge) in graph.edges.iter().filter(|(_, edge)| !edge.is_written_order()) {
-        let automatic = edge.origin == EdgeOrigin::Automatic;
-        let link = Link { automatic, notify: edge.notify, ..link(from, to, edge.name.clone()) };
+        let automatic = edge.origin != EdgeOrigin::Declared;
+        let name =
+            if edge.only_orders() { Some("order only".to_owned()) } else { edge.name.clone() };
+        let link = Link { automatic, notify: edge.notify, ..link(from, to, name) };
         edges.insert((from.clone(), to.clone()), link);
     }
     // An edge in the graph file can refer to a resource that is missing on this host. `graph` omits

@@ -16,11 +16,11 @@ use crate::yaml::rules::shadowed;
 use quorate_base::collections::{QuickHash, QuickMap};
 use quorate_base::diag::{Diagnostic, Span};
 use quorate_base::ident::ResourceId;
+use quorate_base::spec::Retry;
 use quorate_base::spec::rule::Reference;
-use quorate_base::spec::{CollectRule, FullRule};
 use quorate_resources::graph::{EdgeSpec, Program, ResourceSpec};
 use quorate_resources::kind;
-use quorate_template::Work;
+use quorate_template::{CollectRule, FullRule, Work};
 
 /// How many collect rules a host can have. Each export is compared with each rule.
 pub(super) const RULES_MAX: usize = 1_000;
@@ -274,7 +274,7 @@ impl<'w> Assembler<'w> {
                 found.related.dedup_by_key(|(span, _)| *span);
                 self.sink.add(found.with_help(help));
             }
-            None if first.meta.has_default_retries() => first.meta = spec.meta,
+            None if first.meta.retry == Retry::Unset => first.meta = spec.meta,
             _ => {}
         }
         Some(member)

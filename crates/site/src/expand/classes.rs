@@ -36,13 +36,11 @@ pub(super) struct SitePuppet {
 }
 
 impl Source {
-    #[doc(hidden)]
     pub fn uses_puppet(&self) -> bool {
         self.puppet.is_used
     }
 
     /// The terms of all exported resources.
-    #[doc(hidden)]
     pub fn puppet_terms(&self) -> Arc<Terms> {
         self.puppet.terms.clone()
     }

@@ -472,13 +472,12 @@ impl Reader<'_> {
             }
             Data::Scalar { .. } => return self.form(value, &structure("where")),
         };
-        let by_name = |Entry { key, value }: &Entry| match &*key.text {
-            "host_groups" => entry("all", key.span, self.group_conditions(value)),
-            _ => Entry { key: key.clone(), value: value.clone() },
-        };
-        let entries: Vec<Entry> = entries.iter().map(by_name).collect();
-        self.map(value.span, &entries, |it, Entry { key, value }| match &*key.text {
+        self.map(value.span, entries, |it, Entry { key, value }| match &*key.text {
             "any" | "all" | "not" => it.condition(value),
+            "host_groups" => {
+                let groups = it.patterns_by_group(value);
+                it.form(&groups, &structure("where"))
+            }
             "if" => {
                 let purpose = structure("where").of(Consumer::Rule(Scope::Export));
                 let mut form = it.expression(value, &purpose);

@@ -153,8 +153,7 @@ impl Walk<'_> {
                 spec.fields.iter().map(field).collect_map()
             }
             Made::Rule(rule) => {
-                let fields =
-                    rule.gather.as_ref().map_or_else(|| rule.settings(), |it| it.fields.clone());
+                let fields = rule.gather.as_ref().map_or(&rule.set, |gather| &gather.fields);
                 fields.iter().map(|(key, value)| field((key, value))).collect_map()
             }
             Made::Edge(_) | Made::Use(..) | Made::Refresh => BTreeMap::new(),

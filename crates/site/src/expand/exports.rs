@@ -20,7 +20,6 @@ use quorate_resources::kind::{self, Kind};
 
 impl Source {
     /// The errors that each host would report for an export, if it got that resource.
-    #[doc(hidden)]
     pub fn export_mistakes(&self) -> &[Diagnostic] {
         &self.export_mistakes
     }

@@ -29,10 +29,10 @@ use crate::yaml::tree::node::{Data, Node};
 use crate::yaml::{habits, traps};
 use quorate_base::diag::{Diagnostic, Sources, Span, without_details};
 use quorate_base::ident::ResourceId;
-use quorate_base::spec::{Fields, FullRule};
+use quorate_base::spec::Fields;
 use quorate_resources::graph::{Built, EdgeSpec, ResourceSpec};
 use quorate_resources::kind::{self, FieldType, Kind};
-use quorate_template::{Bindings, Dialect, Template, Value, Wanted, Work};
+use quorate_template::{Bindings, Dialect, FullRule, Template, Value, Wanted, Work};
 
 /// How many resources a host can have. A loop can have as many items.
 pub(super) const RESOURCES_MAX: usize = 100_000;
@@ -680,7 +680,7 @@ impl<'a> Filler<'a> {
         self.add_about_fields(read.found.into_iter(), open);
         let mut rule = found?;
         self.bindings.is_hidden = !self.taint.is_empty();
-        std::mem::take(&mut self.bindings).attach_to(&mut rule);
+        rule.bindings = Some(Arc::new(std::mem::take(&mut self.bindings)));
         let (id, fields, scope) = match &rule.gather {
             Some(gather) => {
                 rule.last &= open.field("final").is_some();

@@ -14,7 +14,6 @@ use crate::yaml::{expect, scalar as yaml_scalar};
 use quorate_base::diag::{Diagnostic, Span, nearest};
 use quorate_base::ident::HostName;
 use quorate_base::spec::HostSelector;
-use quorate_base::spec::rule::Matcher;
 use quorate_template::matching::{Globs, Hosts, ThisHost};
 
 pub(super) type Groups = BTreeMap<String, Group>;
@@ -82,7 +81,6 @@ impl Source {
 
     /// The text and the place of each `hosts` that selects none of these hosts, even if the terms
     /// in `assumed` match.
-    #[doc(hidden)]
     pub fn unmatched_selectors(&self, hosts: &[ThisHost], assumed: &[String]) -> Vec<(&str, Span)> {
         let hosts: Vec<_> =
             hosts.iter().map(|me| (me, groups_of(&self.groups, me, assumed))).collect();
@@ -94,7 +92,6 @@ impl Source {
     }
 
     /// Each name, pattern and test of labels in `groups` and `hosts`, with its first place.
-    #[doc(hidden)]
     pub fn host_terms(&self) -> impl Iterator<Item = (&str, &HostSelector, Span)> {
         self.host_terms.iter().map(|(term, (selector, span))| (term.as_str(), selector, *span))
     }
@@ -299,19 +296,11 @@ impl Reader<'_> {
         self.patterns(names.first().map_or("", String::as_str), to.span)
     }
 
-    /// Turns the value of `host_groups` into the conditions that test the host's name.
-    pub(super) fn group_conditions(&mut self, value: &Node) -> Node {
+    /// Turns the value of `host_groups` into a map with the patterns of each group.
+    pub(super) fn patterns_by_group(&mut self, value: &Node) -> Node {
         let span = value.span;
         let names = self.group_names(value);
-        let mark = scalar(span, &format!("{}{}", Matcher::GROUPS, names.join(" ")), false);
-        let mark = Rc::new(node(span, Data::Map(vec![entry("is", span, mark)])));
-        let condition = |name: &String| {
-            let mut patterns = self.patterns(name, span);
-            if let Data::List(items) = &mut patterns.data {
-                items.insert(0, mark.clone());
-            }
-            Rc::new(node(span, Data::Map(vec![entry("host", span, patterns)])))
-        };
-        node(span, Data::List(names.iter().map(condition).collect()))
+        let groups = names.iter().map(|name| entry(name, span, self.patterns(name, span)));
+        node(span, Data::Map(groups.collect()))
     }
 }

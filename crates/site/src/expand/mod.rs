@@ -71,7 +71,6 @@ pub use self::explain::{ResourceStory, Step, Story, VariableStory};
 pub(crate) use self::fill::ansible_states;
 pub use self::read::role_of_path;
 pub use self::read::{ROLE_KEYS, SITE_KEYS};
-#[doc(hidden)]
 pub use self::reuse::CompiledRoles;
 pub use self::samples::{ExportOutline, SampleHosts};
 pub use self::secret_map::{outline_of_secret, values_of_secret};
@@ -116,26 +115,22 @@ pub trait Files: Send + Sync {
     fn locate(&self, path: &str) -> Result<String, String>;
 
     /// The sorted names in a directory, which is empty or ends in a slash.
-    #[doc(hidden)]
     fn names_in(&self, _directory: &str) -> Vec<String> {
         Vec::new()
     }
 
     /// Why a host cannot use the file at a place from [`Files::locate`] as it is. The text
     /// continues a sentence about the file.
-    #[doc(hidden)]
     fn flaw_of(&self, _place: &str) -> Option<String> {
         None
     }
 
     /// The keys of a secret that holds a map, if a deploy has stored them.
-    #[doc(hidden)]
     fn outline_of(&self, _secret: &Secret) -> Option<serde_json::Value> {
         None
     }
 
     /// Whether [`Files::read`] and [`Files::locate`] are known to give all their answers again.
-    #[doc(hidden)]
     fn are_unchanged(&self) -> bool {
         false
     }
@@ -274,18 +269,15 @@ impl Source {
     }
 
     /// Whether [`Source::read`] would give this site again, for a graph file with this text.
-    #[doc(hidden)]
     pub fn is_current(&self, text: &str) -> bool {
         self.sources.texts().next() == Some(text) && self.files.are_unchanged()
     }
 
-    #[doc(hidden)]
     pub fn has_role(&self, name: &str) -> bool {
         self.roles.iter().any(|role| role.name == name)
     }
 
     /// Whether the site has `confirm: true`.
-    #[doc(hidden)]
     pub fn confirms(&self) -> bool {
         self.undo.confirms.unwrap_or_default()
     }

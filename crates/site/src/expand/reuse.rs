@@ -163,7 +163,6 @@ impl Reuse<'_> {
 impl Source {
     /// Like [`Source::read`] with [`Roles::Used`], but takes the unchanged roles from `compiled`.
     /// That then gets the roles of this site.
-    #[doc(hidden)]
     pub fn read_changed(
         name: &str,
         text: String,

@@ -38,13 +38,11 @@ pub struct ExportOutline {
 
 impl Source {
     /// Whether the site declares a collect rule.
-    #[doc(hidden)]
     pub fn has_rule(&self) -> bool {
         self.declarations().any(|declaration| matches!(declaration.what, What::Rule(_)))
     }
 
     /// A host for each name in `groups` and `hosts`, and two for each pattern and test of labels.
-    #[doc(hidden)]
     pub fn sample_hosts(&self) -> SampleHosts {
         let mut are_representative = !self.declarations().any(varies);
         let mut hosts = BTreeMap::new();
@@ -62,7 +60,6 @@ impl Source {
     }
 
     /// The pattern of the hosts for which a sample stands, or `None` if it stands only for itself.
-    #[doc(hidden)]
     pub fn pattern_of_sample(&self, host: &HostName) -> Option<String> {
         let mut is_named = false;
         for (_, selector, _) in self.host_terms() {
@@ -79,7 +76,6 @@ impl Source {
     }
 
     /// All exported resources that the site declares, whether a host gets them or not.
-    #[doc(hidden)]
     pub fn export_outlines(&self) -> Vec<ExportOutline> {
         self.declarations().filter_map(outline).collect()
     }

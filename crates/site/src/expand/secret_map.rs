@@ -104,7 +104,6 @@ impl Reader<'_> {
 
 impl Source {
     /// The secrets that hold a map.
-    #[doc(hidden)]
     pub fn secret_maps(&self) -> impl Iterator<Item = &Secret> {
         let changes = self.overrides.iter().flat_map(|from| &from.changes);
         changes.filter_map(|change| match &change.action {

@@ -17,7 +17,6 @@ const ALIKE_MAX: usize = 3;
 impl Source {
     /// The hosts that the site names, two for each pattern that matches none of those, and one for
     /// each test of labels. Empty if the site treats all hosts alike.
-    #[doc(hidden)]
     pub fn trial_hosts(&self) -> Vec<ThisHost> {
         let names = self.host_terms().flat_map(|(term, ..)| HostName::parse(term));
         let mut hosts: Vec<ThisHost> = names.map(ThisHost::new).collect();

@@ -27,32 +27,24 @@ pub struct Memo {
     entries: HashMap<String, Vec<Option<Entry>>>,
     last: Option<Assembled>,
     /// Counts the programs.
-    #[doc(hidden)]
     pub version: u64,
     passed: Option<Passed>,
     /// What the last expansion says about undoing.
-    #[doc(hidden)]
     pub undo: Arc<UndoPolicy>,
     /// The packages that the last expansion has above its commands and accounts.
-    #[doc(hidden)]
     pub package_order: Arc<PackageOrder>,
-    #[doc(hidden)]
     pub mcl: super::mcl::Uses,
     /// Terms of `groups` and `hosts` that count as matches, to see what a typo has caused.
-    #[doc(hidden)]
     pub assumed_terms: Vec<String>,
     /// The roles that the site itself has given the host in the last expansion, in their order.
-    #[doc(hidden)]
     pub roles: Vec<String>,
     /// The groups of that host.
-    #[doc(hidden)]
     pub groups: Vec<String>,
 }
 
 impl Memo {
     /// The indexes of the resources that have changed since `version`, if it is known that nothing
     /// else has.
-    #[doc(hidden)]
     pub fn edited_since(&self, version: u64) -> Option<&[usize]> {
         if version == self.version {
             return Some(&[]);

@@ -6,9 +6,9 @@
 use std::rc::Rc;
 
 use quorate_base::diag::{self, Diagnostic};
-use quorate_base::spec::CollectRule;
 use quorate_resources::graph::Program;
 use quorate_resources::kind::{self, Kind};
+use quorate_template::CollectRule;
 
 pub(crate) mod expect;
 pub(crate) mod findings;

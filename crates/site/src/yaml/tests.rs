@@ -6,8 +6,9 @@ use proptest::prelude::*;
 use super::findings::{FOUND_MAX, MESSAGE_MAX};
 use super::*;
 use quorate_base::diag::render;
-use quorate_base::spec::{CollectRule, Export, Value};
+use quorate_base::spec::{Export, Value};
 use quorate_resources::graph::compile;
+use quorate_template::CollectRule;
 
 /// Returns a graph that exports one file and collects all files. `letter` identifies the host, and
 /// appears in the name and path of the exported file.

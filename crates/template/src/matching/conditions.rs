@@ -95,16 +95,14 @@ impl Filter {
             Where::Any(list) => all(list).map(Filter::Any),
             Where::Not(one) => inner(one).map(|one| Filter::Not(Box::new(one))),
             Where::Name(matcher) => part(Part::Name, matcher),
-            Where::Host(matcher) => match matcher.groups().as_deref() {
-                None => part(Part::Host, matcher),
-                Some(groups) => {
-                    let wanted = match groups {
-                        [group] => format!("the group {group}"),
-                        _ => format!("all of the groups {}", listed(groups)),
-                    };
-                    Ok(Filter::Part(Part::Group, Pattern::new(matcher)?, wanted))
-                }
-            },
+            Where::Host(matcher) => part(Part::Host, matcher),
+            Where::HostGroup { hosts, groups } => {
+                let wanted = match &groups[..] {
+                    [group] => format!("the group {group}"),
+                    _ => format!("all of the groups {}", listed(groups)),
+                };
+                Ok(Filter::Part(Part::Group, Pattern::new(hosts)?, wanted))
+            }
             Where::Field(name, matcher) => part(Part::Field(name.clone()), matcher),
             Where::Label(key, test) => label(Whose::Export, key, test),
             Where::HostLabel(key, test) => label(Whose::Host, key, test),

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use quorate_base::diag::Diagnostic;
-use quorate_base::spec::{CollectRule, Value};
+use quorate_base::spec::Value;
 use quorate_exchange::deploy::preview::Scene;
 use quorate_exchange::exchange::ReasonCode;
 use quorate_resources::graph::{Program, ResourceSpec};
 use quorate_site::expand::without_stamps;
-use quorate_template::Bindings;
+use quorate_template::CollectRule;
 
 /// The kinds of the exports in which a placeholder stands for a secret or an output.
 pub(super) fn kinds_with_placeholders(scene: &Scene) -> BTreeSet<&str> {
@@ -34,7 +34,7 @@ pub(super) fn error(
         let id = &rule.gather.as_ref()?.id;
         let rest = problem.strip_prefix(&format!("{} {id} is ", ReasonCode::Xc05))?;
         let (_, cause) = rest.split_once("template error: ")?;
-        let is_exact = !Bindings::of(rule)?.is_hidden
+        let is_exact = !rule.bindings.as_ref()?.is_hidden
             && !rule.kinds.iter().any(|kind| with_placeholders.contains(kind.as_str()));
         let is_unset = cause.starts_with("vars.") || cause.starts_with("params.");
         let message = format!("the `gather` template of {id} fails: {cause}");

@@ -12,9 +12,9 @@ use crate::exchange::{Address, Export};
 use crate::gate::backends;
 use quorate_base::diag::Diagnostic;
 use quorate_base::ident::{HostName, ResourceId, counted, shown};
-use quorate_base::spec::FullRule;
 use quorate_resources::graph::{Program, ResourceSpec};
 use quorate_resources::kind::{probe_timeout, restart_lock, str_field};
+use quorate_template::FullRule;
 
 impl Preview<'_> {
     pub fn service_shifts(&self) -> ServiceShifts {

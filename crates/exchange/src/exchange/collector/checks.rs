@@ -12,10 +12,11 @@ use crate::exchange::records::record::shown;
 use crate::exchange::site::policy::Ruling;
 use quorate_base::ident::{HostName, ResourceId, shown_up_to};
 use quorate_base::spec::rule::Consent;
-use quorate_base::spec::{Fields, FullRule, Value};
+use quorate_base::spec::{Fields, Value};
 use quorate_resources::graph::Built;
 use quorate_resources::kind::file::clean;
 use quorate_resources::kind::{FieldDef, FieldError, FieldType, Kind, Power, VALIDATE};
+use quorate_template::FullRule;
 
 /// The error for an export whose kind this agent does not know.
 pub(super) const UNKNOWN_KIND: &str = "this version of quorate does not know its kind";

@@ -13,9 +13,10 @@ use crate::exchange::records::record::shown;
 use crate::exchange::site::policy::Ruling;
 use crate::exchange::{Content, Export, ReasonCode, sealing};
 use quorate_base::ident::{HostName, ResourceId, shown_up_to};
-use quorate_base::spec::{Fields, FullRule, Meta};
+use quorate_base::spec::{Fields, Meta};
 use quorate_resources::graph::Built;
 use quorate_resources::kind::Kind;
+use quorate_template::FullRule;
 use quorate_template::matching::{Subject, ThisHost, Vars};
 
 /// One export, with details about the exporting host, such as its labels. Also holds the export

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::identity::{EarlierNames, is_named, targets};
-use quorate_base::spec::FullRule;
+use quorate_template::FullRule;
 
 const VERSION: u64 = 1;
 /// Beyond this many keys, the rules that have left are forgotten. Loops can make up their names.

@@ -20,9 +20,9 @@ use super::sudden_drop::SuddenDrop;
 use super::{Candidate, CompiledRule, Context, Message};
 use crate::exchange::{Address, Export, ReasonCode};
 use quorate_base::ident::{HostName, counted, listed};
-use quorate_base::spec::FullRule;
 use quorate_base::spec::rule::{Expect, Gone};
 use quorate_resources::kind::{self, Power};
+use quorate_template::FullRule;
 
 /// How many kept hosts a message names.
 const NAMED_HOSTS_MAX: usize = 20;

@@ -20,10 +20,11 @@ use super::{Candidate, CompiledRule, Context, Rule};
 use crate::exchange::site::policy::Ruling;
 use crate::exchange::{Address, Export, HeldExport, ReasonCode};
 use quorate_base::ident::ResourceId;
+use quorate_base::spec::Fields;
 use quorate_base::spec::rule::{Consent, Gone, Wait};
-use quorate_base::spec::{Fields, FullRule};
 use quorate_resources::graph::Collected;
 use quorate_resources::kind::{self, Kind, Power};
+use quorate_template::FullRule;
 
 /// Tracks the changes that each collect rule is delaying, by rule ID. A rule delays changes because
 /// of its `wait` setting, or while its `expect` setting is violated.

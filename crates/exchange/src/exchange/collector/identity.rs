@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::rule::within;
+use quorate_base::spec::Value;
 use quorate_base::spec::rule::Gone;
-use quorate_base::spec::{FullRule, Value};
+use quorate_template::FullRule;
 
 /// The name that each rule had before an edit, by its present name. New rules are missing.
 pub(super) type EarlierNames = BTreeMap<Arc<str>, Arc<str>>;

@@ -13,11 +13,12 @@ use super::messages::Message;
 use super::outcome::held;
 use crate::exchange::records::record::shown;
 use crate::exchange::{HeldExport, ReasonCode};
+use quorate_base::spec::Value;
 use quorate_base::spec::rule::Consent;
-use quorate_base::spec::{CollectRule, Value};
 use quorate_resources::kind::Power;
 use quorate_resources::kind::file::result_path;
 use quorate_resources::kind::value::mark_secret;
+use quorate_template::CollectRule;
 
 /// The result of merging all legacy rules that collect the same resource kind.
 #[derive(PartialEq)]

@@ -27,9 +27,9 @@ use std::time::Duration;
 use super::site::policy::{Judge, Policy};
 use super::{Address, DEFAULT_CHANNEL, Export, Site};
 use quorate_base::ident::{HostName, ResourceId};
-use quorate_base::spec::{CollectRule, FullRule};
 use quorate_resources::graph::{Collected, Program, RuleOrder};
 use quorate_template::matching::ThisHost;
+use quorate_template::{CollectRule, FullRule};
 
 mod awaited;
 mod checks;

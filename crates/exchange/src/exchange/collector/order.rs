@@ -8,9 +8,9 @@ use super::{Context, Message, Rules};
 use crate::exchange::ReasonCode;
 use quorate_base::diag::Span;
 use quorate_base::ident::ResourceId;
-use quorate_base::spec::FullRule;
 use quorate_base::spec::rule::Reference;
 use quorate_resources::graph::{Collected, EdgeSpec, stated_edges};
+use quorate_template::FullRule;
 
 /// The maximum number of edges that one rule may add.
 pub(super) const EDGES_MAX: usize = 100_000;

@@ -12,9 +12,9 @@ use super::hold::Holds;
 use super::occupied::Subject;
 use super::order::{EDGES_MAX, behind, made_by};
 use quorate_base::ident::ResourceId;
-use quorate_base::spec::FullRule;
 use quorate_base::spec::rule::Reference;
 use quorate_resources::graph::{Collected, RuleOrder, RulePlace, RuleWait};
+use quorate_template::FullRule;
 
 /// The edges between other resources that follow from the rules. They give way to a cycle.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -44,7 +44,7 @@ pub(super) fn of_rules(
         if result.is_some() {
             place.notifies = named(&rule.notify, resources).cloned().collect();
         }
-        let needed = if rule.blocks() { RuleResult::Applied } else { RuleResult::Held };
+        let needed = if rule.expect.block { RuleResult::Applied } else { RuleResult::Held };
         if first_results.note(rule, result) < Some(needed) {
             place.wait = Some(wait(context, rule, resources));
         }
@@ -59,7 +59,7 @@ fn wait(context: &Context<'_>, rule: &FullRule, resources: &[Collected]) -> Rule
     for other in &later.rules {
         later.resources.extend(made_by(other, resources).into_iter().cloned());
     }
-    RuleWait { min: rule.blocks().then_some(rule.expect.min), resources: later.resources }
+    RuleWait { min: rule.expect.block.then_some(rule.expect.min), resources: later.resources }
 }
 
 fn named<'a>(

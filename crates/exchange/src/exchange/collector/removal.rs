@@ -28,10 +28,11 @@ use crate::exchange::publish::plan::{self, WantedExport};
 use crate::exchange::records::record::{json_fields, values};
 use crate::exchange::{HeldExport, ReasonCode};
 use quorate_base::ident::{HostName, ResourceId};
+use quorate_base::spec::Fields;
 use quorate_base::spec::rule::{Consent, Gone};
-use quorate_base::spec::{CollectRule, Fields, FullRule};
 use quorate_resources::graph::{Built, Collected, ResourceSpec};
 use quorate_resources::kind::{self, Kind};
+use quorate_template::{CollectRule, FullRule};
 
 /// Schedules the removal of resources whose exports have disappeared, for rules with
 /// `gone: remove`. A removal is itself a resource, such as a file with `state: absent`. This

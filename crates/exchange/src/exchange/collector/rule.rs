@@ -17,13 +17,13 @@ use crate::exchange::{HeldExport, ReasonCode};
 use quorate_base::diag::without_details;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::rule::{Conflict, Take};
-use quorate_base::spec::{Fields, FullRule, Value};
+use quorate_base::spec::{Fields, Value};
 use quorate_resources::kind::value::mark_secret;
 use quorate_resources::kind::{FieldType, Kind, KindPaths};
-use quorate_template::Bindings;
 use quorate_template::matching::{
     Filter, Globs, Scope, Subject, Template, TemplateError, ThisHost, Vars, literal_prefix,
 };
+use quorate_template::{Bindings, FullRule};
 
 /// A rule with compiled patterns and templates. It is compiled again only if the rule changes.
 pub(super) struct CompiledRule {
@@ -58,8 +58,7 @@ impl CompiledRule {
     pub(super) fn new(rule: &Arc<FullRule>) -> Result<Self, String> {
         #[cfg(test)]
         super::tests::COMPILED.with(|count| count.set(count.get() + 1));
-        let bindings = Bindings::of(rule);
-        let bindings = bindings.as_ref();
+        let bindings = rule.bindings.as_ref();
         let settings = |all: &BTreeMap<String, Value>, scope| {
             let one = |(name, value): (&String, &Value)| {
                 Ok((name.clone(), FieldTemplate::new(value, scope, bindings)?))
@@ -72,7 +71,7 @@ impl CompiledRule {
         Ok(CompiledRule {
             filter: Filter::of_rule(&rule.filter, bindings)?,
             name,
-            set: settings(&rule.settings(), Scope::Export)?,
+            set: settings(&rule.set, Scope::Export)?,
             has_hidden_values: bindings.is_some_and(|bindings| bindings.is_hidden),
             gather: gather.transpose()?,
             within: within(rule).map(str::to_owned),

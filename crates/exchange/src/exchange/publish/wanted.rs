@@ -220,7 +220,7 @@ fn fill(
     if let Some(name) = &export.terms.name {
         published.name = template(name)?.text(vars).map_err(|why| why.to_string())?;
     }
-    for (field, value) in export.terms.settings() {
+    for (field, value) in &export.terms.set {
         published.fields.insert(field.clone(), made(resource, field, value, vars)?);
     }
     Ok(())

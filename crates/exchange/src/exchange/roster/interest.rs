@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use super::Wanting;
 use crate::exchange::{DEFAULT_CHANNEL, Export, ExportTopic};
+use quorate_base::spec::Fields;
 use quorate_base::spec::rule::Own;
-use quorate_base::spec::{CollectRule, Fields, FullRule};
-use quorate_template::Bindings;
 use quorate_template::matching::{Filter, Subject, ThisHost, is_among};
+use quorate_template::{CollectRule, FullRule};
 
 /// The collect rules of a host. They determine which exports the host needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,7 +76,7 @@ impl Interest {
             CollectRule::Legacy { .. } => None,
             CollectRule::Full(rule) => Some((
                 Arc::clone(rule),
-                Filter::of_rule(&rule.filter, Bindings::of(rule).as_ref()).ok()?,
+                Filter::of_rule(&rule.filter, rule.bindings.as_ref()).ok()?,
             )),
         };
         let full: Vec<(Arc<FullRule>, Filter)> = self.rules.iter().filter_map(full).collect();

@@ -140,7 +140,7 @@ impl ModelVertex {
     pub(super) fn left(&self) -> Option<u32> {
         match self.meta().retry {
             Retry::Times(times) => Some(u32::from(times) + 1 - self.used),
-            Retry::Forever => None,
+            Retry::Unset | Retry::Forever => None,
         }
     }
 
@@ -217,7 +217,7 @@ impl ModelVertex {
     fn failed(&mut self, now: Timestamp) {
         if self.is_dirty() {
             self.used = if self.meta().poll.is_some() { self.used } else { 0 };
-        } else if self.meta().retry != Retry::Times(self.used as u16) {
+        } else if ![Retry::Unset, Retry::Times(self.used as u16)].contains(&self.meta().retry) {
             self.used += 1;
             self.retry_at = Some(now.after(self.wait()));
         }

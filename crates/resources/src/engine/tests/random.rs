@@ -122,7 +122,7 @@ fn meta(at: usize, version: i64) -> Meta {
         return meta;
     }
     let millis = |n: usize| Duration::from_millis(n as u64);
-    meta.retry = [Retry::Times(0), Retry::Times(1), Retry::Times(3), Retry::Forever][dice.index(4)];
+    meta.retry = [Retry::Unset, Retry::Times(1), Retry::Times(3), Retry::Forever][dice.index(4)];
     meta.delay = [Duration::ZERO, millis(400), millis(2_500)][dice.index(3)];
     meta.retryreset = dice.index(3) > 0;
     meta.rewatch = dice.index(3) == 0;

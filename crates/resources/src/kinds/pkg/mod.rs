@@ -211,7 +211,6 @@ pub(super) async fn digest_of(name: &str) -> Option<u64> {
 
 impl Vertex {
     /// Whether the resource is to install a package that the host lacks in any version.
-    #[doc(hidden)]
     pub fn is_missing_package(&self) -> bool {
         let goal = read(&self.id, &self.fields).ok().filter(|goal| !goal.removes());
         let database = manager::of_host().and_then(|manager| manager.glance());

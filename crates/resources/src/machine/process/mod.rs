@@ -83,9 +83,6 @@ pub struct Line {
     pub supplementary_groups: bool,
     /// The text for the standard input. Unlike an argument, it appears in no process list.
     pub input: Option<String>,
-    /// Has no effect, and remains only for backward compatibility. Messages never show a command's
-    /// arguments, whatever the value of this field.
-    pub terse: bool,
 }
 
 impl Line {

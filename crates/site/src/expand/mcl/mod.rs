@@ -95,7 +95,6 @@ impl Script {
 
 impl Source {
     /// Compiles a site whose only content is a program. Without `main`, its metadata names it.
-    #[doc(hidden)]
     pub fn read_mcl(
         name: &str,
         main: Option<&str>,
@@ -118,7 +117,6 @@ impl Source {
     }
 
     /// Whether `deploy.readfile` would still get what it has got.
-    #[doc(hidden)]
     pub fn has_the_files_that_it_read(&self) -> bool {
         self.scripts().all(|script| {
             let read = script.files.lock().unwrap_or_else(PoisonError::into_inner).clone();

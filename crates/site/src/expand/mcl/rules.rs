@@ -175,7 +175,7 @@ impl Maker<'_, '_> {
         let Some(mut rule) = rule else { return };
         let mut bindings = Bindings::new(self.world.context.scope.dialect);
         bindings.is_hidden = !taint.is_empty();
-        bindings.attach_to(&mut rule);
+        rule.bindings = Some(bindings.into());
         if !taint.secrets.is_empty() {
             self.result
                 .holders

@@ -45,7 +45,6 @@ fn usual_facts() -> Facts {
 
 impl Source {
     /// Expands the site for the hosts that it describes, except those with a graph of their own.
-    #[doc(hidden)]
     pub fn survey(&self, has_own_graph: &dyn Fn(&HostName) -> bool) -> Vec<SurveyFinding> {
         let facts = usual_facts();
         let mut memo = Memo::default();

@@ -1,8 +1,8 @@
 //! Tests the names, values, includes and errors of language 3. `tests/ansible/` has its results.
 
 use super::*;
-use quorate_base::spec::{CollectRule, Fields};
-use quorate_template::Bindings;
+use quorate_base::spec::Fields;
+use quorate_template::CollectRule;
 use quorate_template::matching::{Scope, Subject, Template, TemplateError, Vars};
 
 fn with_file(keys: &str, template: &str) -> String {
@@ -179,7 +179,7 @@ fn set_by_rule(text: &str, field: &str) -> Result<String, TemplateError> {
     let program = program(text, "h1");
     let CollectRule::Full(rule) = &program.collect[0] else { panic!("{program:?}") };
     let Value::Str(source) = &rule.set[field] else { panic!("{rule:?}") };
-    let template = Template::of_rule(source, Scope::Export, Bindings::of(rule).as_ref()).unwrap();
+    let template = Template::of_rule(source, Scope::Export, rule.bindings.as_ref()).unwrap();
     let me = Machine::new("h2").me;
     let labels = &me.labels;
     let subject = Subject {

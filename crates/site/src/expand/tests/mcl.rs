@@ -13,7 +13,8 @@ use proptest::test_runner::{Config, RngSeed};
 
 use super::*;
 use crate::mcl::{Answer, Query};
-use quorate_base::spec::{CollectRule, Meta};
+use quorate_base::spec::Meta;
+use quorate_template::CollectRule;
 
 const SUBJECTS: [&str; 9] = [
     "syntax",
@@ -85,7 +86,7 @@ fn described(program: &Program) -> Vec<String> {
         lines.push(format!("rule {} {:?}{}", rule.id, rule.filter, meta(&rule.meta)));
         lines.push(format!(
             "  {} {:?} {:?} {:?}",
-            fields(rule.settings()),
+            fields(rule.set.clone()),
             rule.within,
             rule.take,
             rule.allow

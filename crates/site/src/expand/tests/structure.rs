@@ -1,7 +1,8 @@
 //! Tests loops, conditions, groups, roles, edges and rules.
 
 use super::*;
-use quorate_base::spec::{CollectRule, FullRule, HostSelector};
+use quorate_base::spec::HostSelector;
+use quorate_template::{CollectRule, FullRule};
 
 fn rules(program: &Program) -> Vec<&FullRule> {
     let rules = program.collect.iter().filter_map(|rule| match rule {
@@ -137,7 +138,7 @@ collect:
     let to = &program.resources[0].export.as_ref().unwrap().terms.to;
     assert_eq!(*to, HostSelector::Names(vec!["web1".into(), "web2".into()]));
     let rule = rules(&program)[0];
-    let hosts = r#"Host(Any([Is("groups: web"), Glob("web1"), Glob("web2")]))"#;
+    let hosts = r#"HostGroup { hosts: Any([Glob("web1"), Glob("web2")]), groups: ["web"] }"#;
     assert!(format!("{:?}", rule.filter).contains(hosts), "{:?}", rule.filter);
     assert_eq!(rule.set["path"], Value::Str("/srv/www/{{ name | slug }}".into()));
 }

@@ -12,10 +12,11 @@ use crate::yaml::findings::Findings;
 use crate::yaml::traps;
 use quorate_base::diag::{Diagnostic, Span, nearest};
 use quorate_base::ident::ResourceId;
+use quorate_base::spec::Terms;
 use quorate_base::spec::rule::Reference;
-use quorate_base::spec::{CollectRule, FullRule, Terms};
 use quorate_resources::graph::{self, EdgeSpec, Program, ResourceSpec};
 use quorate_resources::kind::Kind;
+use quorate_template::{CollectRule, FullRule};
 
 /// Builds the resources, and runs all checks that need the whole file.
 pub(crate) fn check(

@@ -80,9 +80,7 @@ pub(crate) fn read(kind: &Kind, entries: &[Entry], sink: &mut Findings) -> Terms
             }
         }
     }
-    if let Some(health) = super::export_health::read(entries, sink) {
-        terms.set_health(&health);
-    }
+    terms.health = super::export_health::read(entries, sink);
     if !terms.seal.is_empty() {
         check_seal(&terms, entries, sink);
     }

@@ -78,7 +78,9 @@ pub(super) fn check(
     let is_partial =
         || program.resources.iter().any(|it| it.id.kind() == "noop" && it.is_stand_in());
     for spec in &program.resources {
-        let Some(terms) = spec.export.as_ref().and_then(|it| it.terms.health()) else { continue };
+        let Some(terms) = spec.export.as_ref().and_then(|it| it.terms.health.as_ref()) else {
+            continue;
+        };
         let services = terms.services.iter().flatten().map(|id| ("service", id));
         for (key, id) in [("while", &terms.check)].into_iter().chain(services) {
             let error = |what: &str| {

@@ -58,7 +58,6 @@ struct Draft {
     burst: Option<(u32, Span)>,
     /// Whether `burst` had an invalid value, which was already reported.
     burst_refused: bool,
-    forbids_retries: bool,
 }
 
 impl Draft {
@@ -78,7 +77,6 @@ impl Draft {
                 let found = number(name, value, range, help, sink);
                 let times = |times| u16::try_from(times).map_or(Retry::Forever, Retry::Times);
                 meta.retry = found.map_or(meta.retry, times);
-                self.forbids_retries = found == Some(0);
             }
             "delay" => {
                 let help = "write a duration, for instance `delay: 5s`";
@@ -107,8 +105,9 @@ impl Draft {
     }
 
     fn finish(mut self, sink: &mut Findings) -> Meta {
-        if self.forbids_retries {
-            self.meta.forbid_retries();
+        // Without retries, two declarations that differ only in `delay` mean the same.
+        if self.meta.retry == Retry::Times(0) {
+            self.meta.delay = Duration::ZERO;
         }
         let Some((rate, span)) = self.rate else { return self.meta };
         let burst = self.burst.filter(|(burst, _)| *burst > 0);

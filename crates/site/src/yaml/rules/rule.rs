@@ -15,9 +15,10 @@ use quorate_base::ident::{ResourceId, listed};
 use quorate_base::spec::rule::{
     Conflict, Consent, Expect, Gather, Gone, Own, Reference, Take, Wait, duration, seconds,
 };
-use quorate_base::spec::{Fields, FullRule, Value};
+use quorate_base::spec::{Fields, Value};
 use quorate_resources::kind::puppet::{self, PUPPET};
 use quorate_resources::kind::{Kind, Power};
+use quorate_template::FullRule;
 use quorate_template::matching::{Globs, Scope, Template, check_hosts, literal_prefix};
 
 pub(crate) const KEYS: [&str; 24] = [
@@ -377,9 +378,7 @@ impl<'a> Reader<'a> {
                     continue;
                 }
                 "block" => {
-                    if let Some(blocks) = scalar::boolean("block", value, self.sink) {
-                        rule.set.insert(FullRule::BLOCK.to_owned(), Value::Bool(blocks));
-                    }
+                    expect.block = scalar::boolean("block", value, self.sink).unwrap_or_default();
                     continue;
                 }
                 name => {
@@ -394,7 +393,7 @@ impl<'a> Reader<'a> {
         if expect.max.is_some_and(|max| max < expect.min) {
             self.say(value.span, "`max` must not be less than `min`");
         }
-        if rule.blocks() && !entries.iter().any(|entry| &*entry.key.text == "min") {
+        if expect.block && !entries.iter().any(|entry| &*entry.key.text == "min") {
             self.say(value.span, "`block` needs `min`, the number of exports to wait for");
         }
         rule.expect = expect;

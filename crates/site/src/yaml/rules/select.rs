@@ -183,6 +183,7 @@ pub(crate) fn condition(lead: &str, value: &Node, sink: &mut Findings) -> Option
         match key.text.as_ref() {
             "name" => all.extend(compiled(lead, value, false, sink).map(Where::Name)),
             "host" => all.extend(compiled(lead, value, false, sink).map(Where::Host)),
+            "host_groups" if sink.is_expanded => all.extend(host_groups(lead, value, sink)),
             "labels" => all.extend(
                 labels(lead, value, sink)
                     .unwrap_or_default()
@@ -234,6 +235,19 @@ pub(crate) fn condition(lead: &str, value: &Node, sink: &mut Findings) -> Option
     (sink.mark() == before).then_some(Where::All(all))
 }
 
+/// Reads `host_groups`, in which the site has put the patterns of each group under its name.
+fn host_groups(lead: &str, value: &Node, sink: &mut Findings) -> Vec<Where> {
+    let Data::Map(entries) = &value.data else { return Vec::new() };
+    let groups: Vec<String> = entries.iter().map(|group| group.key.text.to_string()).collect();
+    let mut conditions = Vec::new();
+    for group in entries {
+        if let Some(hosts) = compiled(lead, &group.value, false, sink) {
+            conditions.push(Where::HostGroup { hosts, groups: groups.clone() });
+        }
+    }
+    conditions
+}
+
 /// Whether the condition accepts only exports from certain hosts, selected by name or by host
 /// label.
 pub(crate) fn chooses_hosts(condition: &Where) -> bool {
@@ -241,6 +255,8 @@ pub(crate) fn chooses_hosts(condition: &Where) -> bool {
         Where::All(list) => list.iter().any(chooses_hosts),
         Where::Any(list) => !list.is_empty() && list.iter().all(chooses_hosts),
         Where::Host(matcher) | Where::HostLabel(_, LabelTest::Matches(matcher)) => chooses(matcher),
+        // An empty group trusts no host.
+        Where::HostGroup { hosts: Matcher::Any(patterns), .. } => patterns.iter().all(chooses),
         _ => false,
     }
 }

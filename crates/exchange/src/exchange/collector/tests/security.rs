@@ -2,7 +2,7 @@
 //! stay in, and the export policy.
 
 use super::*;
-use quorate_base::spec::FullRule;
+use quorate_template::FullRule;
 
 const EXEC: &str = "collect:\n- {rule: r, kind: exec, allow: [power], where: {host: deploy1}}\n";
 

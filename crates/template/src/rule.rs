@@ -1,0 +1,153 @@
+//! A collect rule: its parts from `quorate_base::spec::rule`, and the values of its site.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::Bindings;
+use quorate_base::diag::Span;
+use quorate_base::spec::rule::{
+    Conflict, Consent, Expect, Gather, Gone, Own, Reference, Take, Wait, Where, label, mention,
+};
+use quorate_base::spec::{HostSelector, Meta, Value};
+
+/// One rule from the list `collect` in a graph file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CollectRule {
+    /// A rule in the format of mgmt, `{kind, pattern}`. It selects every export of the kind.
+    /// Despite its name, `pattern` is not a filter: it sets the target directory of a `file`.
+    Legacy {
+        /// The resource kind that the rule selects.
+        kind: String,
+        /// The directory for collected files, with a trailing slash. It replaces the directory in
+        /// the exported path.
+        pattern: Option<String>,
+        /// The position of the rule in the file.
+        span: Span,
+    },
+    /// A rule that selects and rewrites exports.
+    Full(Arc<FullRule>),
+}
+
+impl CollectRule {
+    /// Whether the rule may select exports of this kind.
+    pub fn takes(&self, kind: &str) -> bool {
+        match self {
+            CollectRule::Legacy { kind: own, .. } => own == kind,
+            CollectRule::Full(rule) => match &rule.gather {
+                Some(gather) => gather.id.kind() == kind,
+                None => rule.kinds.iter().any(|own| own == kind),
+            },
+        }
+    }
+}
+
+/// A collect rule that can filter and rewrite exports.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FullRule {
+    /// The name by which messages and other rules refer to this rule. It is set with the key
+    /// `rule`. By default, a rule is named after its position, such as `collect[2]`.
+    pub id: Arc<str>,
+    /// The hosts that use the rule. `None` means all hosts.
+    pub hosts: Option<HostSelector>,
+    /// The resource kinds that the rule selects.
+    pub kinds: Vec<String>,
+    /// The channels that the rule selects exports from.
+    pub channels: Vec<String>,
+    /// Whether the rule selects the collecting host's own exports.
+    pub own: Own,
+    /// The condition that an export must meet to be selected.
+    pub filter: Where,
+    /// Whether later rules skip the exports that this rule selects.
+    pub last: bool,
+    /// The exported fields that the rule keeps.
+    pub take: Take,
+    /// The template for the collected resource's name on this host.
+    pub name: Option<String>,
+    /// The target directory. It replaces the directory part of an exported path, as `pattern` does
+    /// in mgmt.
+    pub into: Option<String>,
+    /// Fields that the rule sets. Their string values are templates.
+    pub set: BTreeMap<String, Value>,
+    /// Fields that the rule removes.
+    pub unset: Vec<String>,
+    /// The meta parameters of the collected resources.
+    pub meta: Arc<Meta>,
+    /// All paths of the collected resources must stay inside this directory.
+    pub within: Option<String>,
+    /// The risky effects that the rule explicitly allows.
+    pub allow: BTreeSet<Consent>,
+    /// Which host wins if several hosts export one resource with different values.
+    pub conflict: Conflict,
+    /// What happens to a resource whose export was withdrawn.
+    pub gone: Gone,
+    /// The expected number of exports.
+    pub expect: Expect,
+    /// How long the rule waits for more changes. With `None`, it applies changes immediately.
+    pub wait: Option<Wait>,
+    /// The collected resources run after the resources in this list.
+    pub after: Vec<Reference>,
+    /// The collected resources run before the resources in this list.
+    pub before: Vec<Reference>,
+    /// Like `before`, but a change in a collected resource also refreshes everything in this list.
+    pub notify: Vec<Reference>,
+    /// If set, the rule combines all selected exports into a single resource.
+    pub gather: Option<Gather>,
+    /// The values of the site that the templates read. `None` for a rule outside a site.
+    pub bindings: Option<Arc<Bindings>>,
+    /// The position of the rule in the file.
+    pub span: Span,
+}
+
+impl FullRule {
+    /// Whether `other`, another version of this rule, selects the same exports.
+    pub fn takes_as(&self, other: &FullRule) -> bool {
+        self.id == other.id
+            && self.hosts == other.hosts
+            && self.kinds == other.kinds
+            && self.channels == other.channels
+            && (self.own, self.last) == (other.own, other.last)
+            && self.filter == other.filter
+    }
+
+    /// Creates a rule that collects all exports of these kinds from the default channel, and does
+    /// not rewrite them.
+    pub fn new(id: &str, kinds: Vec<String>, span: Span) -> Self {
+        FullRule {
+            id: id.into(),
+            hosts: None,
+            kinds,
+            channels: vec!["default".to_owned()],
+            own: Own::Include,
+            filter: Where::All(Vec::new()),
+            last: true,
+            take: Take::All,
+            name: None,
+            into: None,
+            set: BTreeMap::new(),
+            unset: Vec::new(),
+            meta: Arc::default(),
+            within: None,
+            allow: BTreeSet::new(),
+            conflict: Conflict::Hold,
+            gone: Gone::Forget,
+            expect: Expect::default(),
+            wait: None,
+            after: Vec::new(),
+            before: Vec::new(),
+            notify: Vec::new(),
+            gather: None,
+            bindings: None,
+            span,
+        }
+    }
+
+    /// The rule's name for tables, such as `rule vhosts`, or `collect[2]` for an unnamed rule.
+    pub fn label(&self) -> String {
+        label(&self.id)
+    }
+
+    /// The rule's name for messages. See [`mention`].
+    pub fn mention(&self) -> String {
+        mention(&self.id)
+    }
+}
