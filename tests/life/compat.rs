@@ -40,6 +40,8 @@ const WITH_ARCHIVE: &str = "ea7bfaa.tar.xz";
 const WITH_PROBE: &str = "2e079b1.tar.xz";
 /// The first version that keeps a record of each service with a lock. It has a client too.
 const WITH_SERVICE: &str = "d5265ac.tar.xz";
+/// Version 0.9, whose ledger has the digest of its graph. It has a service and a client too.
+const WITH_SETTLED_LEDGER: &str = "b3ead81.tar.xz";
 
 fn unpack(archive: &str) -> Site {
     let site = Site::new();
@@ -252,7 +254,21 @@ fn service_of_released_version_restarts_only_for_a_change() {
     if !has_xz() {
         return support::skip("some tests need xz");
     }
-    let sample = Sample::start(WITH_SERVICE, &["empty"]);
+    restart_only_for_a_rollback(WITH_SERVICE);
+    restart_only_for_a_rollback(WITH_SETTLED_LEDGER);
+}
+
+#[test]
+#[ignore = "needs etcd, needs xz"]
+fn settled_ledger_of_released_version_opens_and_undoes() {
+    if !has_xz() {
+        return support::skip("some tests need xz");
+    }
+    open_and_undo(WITH_SETTLED_LEDGER).stop();
+}
+
+fn restart_only_for_a_rollback(archive: &str) {
+    let sample = Sample::start(archive, &["empty"]);
     let Sample { agent, site, .. } = &sample;
     agent.until(|status| status.deploy_id() == Some(2) && status.cluster_converged == Some(true));
     sample.is_whole();
@@ -316,6 +332,7 @@ fn saved_exports_of_released_client_open_without_the_store() {
     write_list_from_saved_exports(WITH_ARCHIVE);
     write_list_from_saved_exports(WITH_PROBE);
     write_list_from_saved_exports(WITH_SERVICE);
+    write_list_from_saved_exports(WITH_SETTLED_LEDGER);
 }
 
 fn write_list_from_saved_exports(archive: &str) {
