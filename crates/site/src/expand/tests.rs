@@ -26,9 +26,13 @@ const AGE: &str = "age-encryption.org/v1\n";
 /// Declares a file, and starts its template.
 const FILE: &str = "resources: {file: [{name: /f, template: t}]}\n--- t\n";
 
-/// Compiles a site. A line `--- PATH` starts the next file. `site.yaml` gets its first two lines.
+/// Compiles a site. A line `--- PATH` starts the next file. `site.yaml` gets its first two lines,
+/// with language 3 unless the text starts with `language: 2`.
 fn reading(text: &str) -> Reading {
-    let (number, text) = text.strip_prefix("language: 3").map_or((2, text), |rest| (3, rest));
+    let (number, text) = match text.strip_prefix("language: 2") {
+        Some(rest) => (2, rest),
+        None => (3, text.strip_prefix("language: 3").unwrap_or(text)),
+    };
     let text =
         format!("--- site.yaml\nlanguage: {number}\ngraph: g\n{}", text.trim_start_matches('\n'));
     let files = InMemory::new(&text);

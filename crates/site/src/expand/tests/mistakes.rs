@@ -10,6 +10,13 @@ fn expect(cases: &[(&str, &str)]) {
     assert!(wrong.is_empty(), "{}", wrong.join("\n\n"));
 }
 
+#[track_caller]
+fn expect_in_language_2(cases: &[(&str, &str)]) {
+    for (text, wanted) in cases {
+        expect(&[(&format!("language: 2\n{text}"), wanted)]);
+    }
+}
+
 #[test]
 fn misspelt_name_is_found_in_an_unused_place() {
     expect(&[
@@ -85,7 +92,10 @@ fn foreign_braces_need_raw() {
             &file("a {{ $labels.id }}"),
             &format!("site.yaml:3:43: not a valid template: unexpected character; {raw}"),
         ),
-        (&file("{{ job }}"), &format!("site.yaml:3:44: unknown variable `job`; {raw}")),
+        (
+            &file("{{ job }}"),
+            &format!("site.yaml:3:44: unknown variable `job`; declare it under `vars`; {raw}"),
+        ),
     ]);
     let program = program(&file("{% raw %}{{ $labels.id }}{% endraw %}"), "h1");
     assert_eq!(field(&program, "file[/f]", "content").unwrap(), "{{ $labels.id }}");
@@ -94,7 +104,7 @@ fn foreign_braces_need_raw() {
 #[test]
 fn mistakes_in_variables_are_named() {
     let read = "\nresources: {value: [{name: v, any: '{{ vars.a }}'}]}";
-    expect(&[
+    expect_in_language_2(&[
         (
             &format!("vars: {{a: }}{read}"),
             "site.yaml:4:40: vars.a has no value on this host; give it a default, or add an \
@@ -247,8 +257,8 @@ fn secret_goes_only_where_it_stays_hidden() {
 fn expect_error_with_secret(cases: &[(&str, &str)]) {
     for (resources, wanted) in cases {
         let found = findings(&format!(
-            "vars: {{pw: }}\noverrides: [{{hosts: [h1], secrets: {{pw: s.age}}}}]\n{resources}\n\
-             --- s.age\n"
+            "language: 2\nvars: {{pw: }}\noverrides: [{{hosts: [h1], secrets: {{pw: s.age}}}}]\n\
+             {resources}\n--- s.age\n"
         ));
         assert!(found.contains(wanted), "{resources}\n=> {found}");
     }

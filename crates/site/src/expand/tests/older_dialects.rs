@@ -37,6 +37,14 @@ const RELEASED: &[(&str, Option<&str>, Option<&str>)] = &[
     ("{% include 'site.yaml' %}", None, None),
 ];
 
+fn reading(text: &str) -> Reading {
+    super::reading(&format!("language: 2\n{text}"))
+}
+
+fn findings(text: &str) -> String {
+    super::findings(&format!("language: 2\n{text}"))
+}
+
 #[test]
 fn older_dialects_keep_their_released_results() {
     let host = Machine::new("h1");

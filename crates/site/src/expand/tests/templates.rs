@@ -3,7 +3,7 @@
 use super::*;
 use quorate_template::matching::{Scope, Template, Vars};
 
-const VARS: &str = "
+const VARS: &str = "language: 2
 vars:
   list: [b, a, b]
   map: {y: 2, x: 1}
@@ -120,12 +120,12 @@ resources: {value: [{name: v, any: '{{ vars.all }}'}]}
 --- more.yaml
 list: ['{{ me.host }}']
 ";
-    assert_eq!(field(&program(text, "h1"), "value[v]", "any").unwrap(), r#"abh1 {"new":2}"#);
+    assert_eq!(field(&program(text, "h1"), "value[v]", "any").unwrap(), r#"abh1 {"new": 2}"#);
 }
 
 #[test]
 fn spelling_survives_a_loop_and_a_parameter() {
-    let text = "
+    let text = "language: 2
 roles:
 - role: r
   for_each: [{name: a, mode: 0755, text: 1.10}, {name: b, mode: 644, text: no}]
