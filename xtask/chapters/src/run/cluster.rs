@@ -150,9 +150,9 @@ impl Real {
         }
         let agent = header.agents.of_node();
         let (nodes, voters) = (header.nodes, header.voters);
-        let (lease, files, logs) = (Lease::Book, Vec::new(), Some(logs));
+        let (lease, logs) = (Lease::Book, Some(logs));
         let debian = header.debian.clone();
-        let spec = LabSpec { name, nodes, voters, lease, agent, debian, files, logs };
+        let spec = LabSpec { name, nodes, voters, lease, agent, debian, logs };
         let lab = if header.is_internal { Lab::internal(spec) } else { Lab::up(spec) }?;
         Real::of(lab, root, packages)
     }

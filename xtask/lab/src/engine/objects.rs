@@ -206,23 +206,6 @@ impl Engine {
         }))
     }
 
-    /// The pid of a container's main process, as the container engine reports it. Returns 0 for a
-    /// stopped container. If the engine runs on another machine, the pid is valid only on that
-    /// machine.
-    pub async fn process(&self, id: &str) -> Answer<u32> {
-        let docker = match &self.backend {
-            Backend::Docker(docker) => docker,
-            Backend::Local(_) => {
-                return Err(EngineError::other(
-                    "plain processes have no root file system of their own",
-                ));
-            }
-        };
-        let seen = inspect(docker, id).await?;
-        let pid = seen.state.and_then(|state| state.pid).unwrap_or_default();
-        Ok(u32::try_from(pid).unwrap_or_default())
-    }
-
     /// Force-removes a container and its anonymous volumes. A missing container is not an error.
     pub(crate) async fn remove_container(&self, id: &str) -> Answer<()> {
         let docker = match &self.backend {

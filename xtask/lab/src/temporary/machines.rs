@@ -144,7 +144,6 @@ impl Lab {
             lease: Lease::Book,
             agent: Agent::Manual,
             debian: None,
-            files: Vec::new(),
             logs: Some(logs),
         };
         let internal = !machines.internet;

@@ -56,17 +56,6 @@ use crate::paths::Exit;
 use crate::surroundings::Hint;
 use crate::ui::Ui;
 
-/// A file to put into a node before its agent starts.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NodeFile {
-    /// Host name of the node, like `h1`.
-    pub node: String,
-    /// Absolute path in the node. Missing parent folders are created with mode 0755.
-    pub path: String,
-    /// The content of the file.
-    pub bytes: Vec<u8>,
-}
-
 /// The settings for the cluster of a [`Lab`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LabSpec {
@@ -82,8 +71,6 @@ pub struct LabSpec {
     pub agent: Agent,
     /// The settings of Debian, if the nodes run it.
     pub debian: Option<Debian>,
-    /// Files to copy into the nodes before any node starts.
-    pub files: Vec<NodeFile>,
     /// The folder in which the nodes' logs are saved if the cluster does not become ready.
     pub logs: Option<PathBuf>,
 }
@@ -153,7 +140,6 @@ impl Lab {
             lease: Lease::Book,
             agent: Agent::Running,
             debian: debian.cloned(),
-            files: Vec::new(),
             logs: None,
         };
         let prepare = async {
@@ -297,12 +283,6 @@ impl Lab {
         Ok(ours.containers.iter().any(|node| labels::get(&node.labels, labels::OS) == "debian"))
     }
 
-    /// The pid of a node's main process, as seen on the machine that runs the container engine.
-    pub fn process(&self, node: &str) -> anyhow::Result<u32> {
-        let container = self.container(node)?;
-        Ok(runtime()?.block_on(self.engine.process(&container))?)
-    }
-
     /// Removes the cluster, and reports objects that could not be removed.
     pub fn down(mut self) -> anyhow::Result<()> {
         self.gone = true;
@@ -423,17 +403,12 @@ fn wanted(
 }
 
 fn up_options(spec: &LabSpec) -> UpOptions {
-    let mut files: BTreeMap<String, Vec<crate::engine::FileEntry>> = BTreeMap::new();
-    for file in &spec.files {
-        let entries = copy::entries(&file.path, &file.bytes, 0o644);
-        files.entry(file.node.clone()).or_default().extend(entries);
-    }
     UpOptions {
         wait: Some(Wait::WhileProgress(STEP_LIMIT)),
         keep_on_failure: false,
         goal: Goal::All,
         parallel: limits::PARALLEL,
-        files,
+        files: BTreeMap::new(),
         logs: spec.logs.clone(),
     }
 }
@@ -682,11 +657,6 @@ mod tests {
     fn engine_lab_has_files_runs_commands_and_is_removed() {
         runtime().unwrap().block_on(Engine::connect()).expect("a container engine");
         let name = format!("t-lab-{:04x}", std::process::id() & 0xffff);
-        let file = |node: &str, path: &str, text: &str| NodeFile {
-            node: node.to_owned(),
-            path: path.to_owned(),
-            bytes: text.as_bytes().to_vec(),
-        };
         let lab = Lab::up(LabSpec {
             name: name.clone(),
             nodes: 2,
@@ -694,12 +664,12 @@ mod tests {
             lease: Lease::Book,
             agent: Agent::Manual,
             debian: None,
-            files: vec![file("h2", "/srv/deep/x", "two\n")],
             logs: None,
         })
         .unwrap();
         assert_eq!(lab.nodes(), ["h1", "h2"]);
         let second = Duration::from_secs(1);
+        lab.upload("h2", "/srv/deep/x", b"two\n", 0o644).unwrap();
         let seen = lab.exec("h2", "cat /srv/deep/x; echo $COLUMNS >&2; exit 3", 9 * second);
         let seen = seen.unwrap();
         assert_eq!((seen.exit, seen.timed_out), (3, false));
