@@ -54,6 +54,8 @@ fn unhealthy_probe_shows_everywhere_and_recovers() {
     assert!(metrics(&agent).contains("quorate_run_seconds_count{kind=\"probe\"} 1\n"));
 }
 
+/// On a busy machine, the server can miss the timeout of the probe.
+// tier: full
 #[test]
 fn failed_probe_shows_the_reason_of_its_latest_check() {
     let site = Site::new();

@@ -221,7 +221,7 @@ mod tests {
     }
 
     fn shell(cmd: &str) -> Vec<(&'static str, Value)> {
-        vec![("cmd", text(cmd)), ("shell", text("/bin/sh")), ("timeout", Value::Int(1))]
+        vec![("cmd", text(cmd)), ("shell", text("/bin/sh"))]
     }
 
     /// The sent value, or what went wrong.
@@ -294,7 +294,11 @@ mod tests {
             ("head -c 70000 /dev/zero", "64 KiB"),
             ("printf '\\377'", "UTF-8"),
         ] {
-            let why = run(&shell(&format!("echo hunter2; {rest}")), true).await.unwrap_err();
+            let mut fields = shell(&format!("echo hunter2; {rest}"));
+            if wanted == "timeout" {
+                fields.push(("timeout", Value::Int(1)));
+            }
+            let why = run(&fields, true).await.unwrap_err();
             assert!(why.contains(wanted) && !why.contains("hunter2"), "{why}");
         }
     }
