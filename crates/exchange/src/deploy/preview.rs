@@ -25,6 +25,7 @@ use super::harm::{self, Inventory};
 use crate::desired::deadlock::{self, Deadlock};
 use crate::desired::drain_traps;
 use crate::desired::{self, Input, Overrides, Planner};
+use crate::exchange::collector::GatherFailure;
 use crate::exchange::collector::KnownExports;
 use crate::exchange::collector::outcome::KeptHosts;
 use crate::exchange::publish::plan::WantedExport;
@@ -132,6 +133,8 @@ pub struct HostPreview {
     pub changes: Vec<ResourceChange>,
     /// What the host will fail to publish or to apply, each with the reason.
     pub problems: Vec<String>,
+    /// The details of those problems that a `gather` template causes.
+    pub gather_failures: Vec<GatherFailure>,
     /// The fields of each resource that the host begins to manage.
     pub added: Vec<(ResourceId, Fields)>,
     /// How many more exports and rules than before the host will not apply.
@@ -145,6 +148,7 @@ pub struct HostPreview {
 #[derive(Default)]
 struct Omitted {
     problems: Vec<String>,
+    gather_failures: Vec<GatherFailure>,
     /// The number of exports and rules that it does not apply.
     held: usize,
     is_blocked: bool,
@@ -187,7 +191,7 @@ impl<'s> Preview<'s> {
     pub fn problems(&self, host: &HostName) -> HostChanges {
         let (planner, program) = (&mut Planner::default(), &self.scene.hosts[host].after);
         let new = settled(planner, self.scene, host, program, &self.after, Duration::ZERO);
-        let (_, Omitted { problems, held, is_blocked }) = new?;
+        let (_, Omitted { problems, gather_failures, held, is_blocked }) = new?;
         let limits_drops = |rule: &CollectRule| match rule {
             CollectRule::Full(rule) => rule.expect.max_drop.is_some(),
             CollectRule::Legacy { .. } => false,
@@ -200,7 +204,7 @@ impl<'s> Preview<'s> {
                 ..self.changes(host)?
             });
         }
-        Ok(HostPreview { problems, ..HostPreview::default() })
+        Ok(HostPreview { problems, gather_failures, ..HostPreview::default() })
     }
 
     /// The services, packages, users and keys that a host collects, before and after the deploy.
@@ -354,7 +358,7 @@ fn host_changes(
     // Only collect rules make the new graph depend on the old one.
     let collects = !(programs.before.collect.is_empty() && programs.after.collect.is_empty());
     let (old, earlier) = collects.then(|| compile_old(&mut planner)).unzip();
-    let (new, Omitted { mut problems, held, is_blocked }) =
+    let (new, Omitted { mut problems, gather_failures, held, is_blocked }) =
         settled(&mut planner, scene, host, &programs.after, after, LATER)?;
     let old = old.or_else(|| graph::amend(&new, &edited(programs)?));
     let old = old.unwrap_or_else(|| compile_old(&mut Planner::default()).0);
@@ -369,6 +373,7 @@ fn host_changes(
     Ok(HostPreview {
         changes,
         problems,
+        gather_failures,
         added,
         new_holds,
         is_blocked,
@@ -426,7 +431,8 @@ fn settled(
     let problems = own.filter_map(|export| export.problem).chain(collected).collect();
     let held = plan.problems.count.saturating_sub(plan.problems.template_failures.len());
     let is_blocked = plan.rules.iter().any(|place| place.wait.is_some());
-    Ok((plan.graph, Omitted { problems, held, is_blocked }))
+    let gather_failures = plan.problems.gather_failures;
+    Ok((plan.graph, Omitted { problems, gather_failures, held, is_blocked }))
 }
 
 fn differences(

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use quorate_base::diag::Diagnostic;
 use quorate_base::spec::Value;
 use quorate_exchange::deploy::preview::Scene;
-use quorate_exchange::exchange::ReasonCode;
+use quorate_exchange::exchange::collector::GatherFailure;
 use quorate_resources::graph::{Program, ResourceSpec};
 use quorate_site::expand::without_stamps;
 use quorate_template::CollectRule;
@@ -22,29 +22,28 @@ pub(super) fn kinds_with_placeholders(scene: &Scene) -> BTreeSet<&str> {
     resources.filter(has_placeholder).map(|spec| spec.id.kind()).collect()
 }
 
-/// Turns a problem of the preview into an error, if it is the failure of a `gather` in a site. A
-/// failure that a placeholder may have caused stays a problem.
+/// Turns the failure of a `gather` into an error, if its rule is in a site. A failure that a
+/// placeholder may have caused stays a problem.
 pub(super) fn error(
-    problem: &str,
+    GatherFailure { id, cause, lacks_variable, .. }: &GatherFailure,
     program: &Program,
     with_placeholders: &BTreeSet<&str>,
 ) -> Option<Diagnostic> {
     program.collect.iter().find_map(|rule| {
         let CollectRule::Full(rule) = rule else { return None };
-        let id = &rule.gather.as_ref()?.id;
-        let rest = problem.strip_prefix(&format!("{} {id} is ", ReasonCode::Xc05))?;
-        let (_, cause) = rest.split_once("template error: ")?;
+        if rule.gather.as_ref()?.id != *id {
+            return None;
+        }
         let is_exact = !rule.bindings.as_ref()?.is_hidden
             && !rule.kinds.iter().any(|kind| with_placeholders.contains(kind.as_str()));
-        let is_unset = cause.starts_with("vars.") || cause.starts_with("params.");
         let message = format!("the `gather` template of {id} fails: {cause}");
         let mut found = Diagnostic::error(rule.span, message);
-        if !is_unset {
+        if !lacks_variable {
             found = found.with_help(
                 "an export `e` has `e.host`, `e.name`, `e.fields.FIELD` and `e.labels.KEY`; \
                  compare the name with the resource that exports it",
             );
         }
-        (is_exact || is_unset).then_some(found)
+        (is_exact || *lacks_variable).then_some(found)
     })
 }

@@ -406,11 +406,17 @@ fn compare(
             checked.note_upgrades(&host, old, new);
         }
         match (result, new) {
-            (Ok(HostPreview { mut changes, problems: texts, added, .. }), part) => {
+            (
+                Ok(HostPreview { mut changes, problems: texts, gather_failures, added, .. }),
+                part,
+            ) => {
                 let part = part.filter(|_| is_target && change.new.is_some());
                 let program = &scene.hosts[&host].after;
                 for text in texts {
-                    match part.zip(gather::error(&text, program, &with_placeholders)) {
+                    let failure = gather_failures.iter().find(|failure| failure.message == text);
+                    let error = failure
+                        .and_then(|failure| gather::error(failure, program, &with_placeholders));
+                    match part.zip(error) {
                         Some((part, error)) => found.add(Some(&host), &part.sources, [&error]),
                         None => problems.push((host.to_string(), text)),
                     }

@@ -68,7 +68,14 @@ fn against_local(group: &[Candidate], local: &Fields, me: &HostName) -> Option<H
          {advice}",
         subject(&id)
     );
-    Some(HeldExport { id, from: others, code, message, template_failure: None })
+    Some(HeldExport {
+        id,
+        from: others,
+        code,
+        message,
+        template_failure: None,
+        gather_failure: None,
+    })
 }
 
 /// Makes one resource from candidates with the same kind and name. If their fields differ, the
@@ -98,7 +105,14 @@ fn among_exporters(
     if first.rule.is_some() && from.len() > 1 {
         message += &format!("{OWN_NAMES}; to choose one, set `conflict`");
     }
-    held.push(HeldExport { id: first.id.clone(), from, code, message, template_failure: None });
+    held.push(HeldExport {
+        id: first.id.clone(),
+        from,
+        code,
+        message,
+        template_failure: None,
+        gather_failure: None,
+    });
     let kept = group
         .iter()
         .find(|candidate| stays.is_some_and(|collected| collected.fields == candidate.fields))?;
@@ -250,7 +264,14 @@ fn one_per_target(
             } else {
                 let Collected { id, from, .. } = collected;
                 let message = message.clone();
-                held.push(HeldExport { id, from, code, message, template_failure: None });
+                held.push(HeldExport {
+                    id,
+                    from,
+                    code,
+                    message,
+                    template_failure: None,
+                    gather_failure: None,
+                });
             }
         }
     }

@@ -14,7 +14,7 @@ use super::checks::{
 use super::export::{TemplateValues, names_in, opened, subject_of};
 use super::faulty::{Failure, without_faults, without_withdrawn};
 use super::hold::Holds;
-use super::outcome::subject;
+use super::outcome::{GatherFailure, subject};
 use super::rule::{CompiledRule, FieldTemplate, RenderError};
 use super::{Candidate, Context, Rule, hold};
 use crate::exchange::site::policy::Ruling;
@@ -141,9 +141,15 @@ fn one(
             rule: Some(Arc::clone(rule)),
             revision: exports.iter().map(|one| one.revision).max().unwrap_or_default(),
         })
-        .map_err(|Rejection { failure, code, text }| {
+        .map_err(|Rejection { failure, code, text, lacks_variable }| {
             let subject = subject(&id);
-            let reason = HeldExport::new(id, from, subject, Some(&rule.declared), (code, &text));
+            let mut reason =
+                HeldExport::new(id, from, subject, Some(&rule.declared), (code, &text));
+            if code == ReasonCode::Xc05 {
+                let (id, message) = (reason.id.clone(), reason.message.clone());
+                let details = GatherFailure { id, cause: text, lacks_variable, message };
+                reason.gather_failure = Some(Box::new(details));
+            }
             Box::new((failure, reason))
         })
 }
@@ -181,12 +187,13 @@ struct Rejection {
     failure: Failure,
     code: ReasonCode,
     text: String,
+    lacks_variable: bool,
 }
 
 impl From<(ReasonCode, String)> for Rejection {
     fn from((code, text): (ReasonCode, String)) -> Self {
         let failure = if code == ReasonCode::Xc07 { Failure::InvalidField } else { Failure::Other };
-        Rejection { failure, code, text }
+        Rejection { failure, code, text, lacks_variable: false }
     }
 }
 
@@ -209,12 +216,14 @@ fn make(
         let value = setting.value_of(kind, field, &seen).map_err(|error| {
             if let RenderError::Open(TemplateError::Limit(why)) = &error {
                 let text = format!("{why}; simplify the template, or select fewer exports");
-                return Rejection { failure: Failure::Limit, code: ReasonCode::Xc05, text };
+                return Rejection { failure: Failure::Limit, ..(ReasonCode::Xc05, text).into() };
             }
             let render = |exports: &[&Export]| {
                 let values = self::seen(context, exports, &secret[..exports.len()]);
                 setting.value_of(kind, field, &values).err()
             };
+            let lacks_variable = matches!(&error, RenderError::Open(TemplateError::Undefined(name))
+                if name.starts_with("vars.") || name.starts_with("params."));
             let faulty = cause(exports, &error, render);
             let advice = error
                 .missing_from_export()
@@ -227,7 +236,7 @@ fn make(
             if let Some(advice) = advice {
                 text = format!("{text}; {advice}");
             }
-            Rejection::from((code, text))
+            Rejection { lacks_variable, ..(code, text).into() }
         })?;
         if !setting.is_literal() {
             given.insert(field.clone(), value.clone());

@@ -1,6 +1,6 @@
 //! The collector's messages, and how they affect the agent's health.
 
-use super::outcome::{HeldExport, ReasonCode};
+use super::outcome::{GatherFailure, HeldExport, ReasonCode};
 use quorate_protocol::verdict::{HostProblem, ProblemKind};
 
 /// A message for the user about a rule or an export.
@@ -12,6 +12,7 @@ pub(super) struct Message {
     kind: ProblemKind,
     /// See [`HeldExport::template_failure`].
     template_failure: Option<String>,
+    gather_failure: Option<Box<GatherFailure>>,
 }
 
 /// How a list of messages affects the agent's health and its report about a deploy.
@@ -22,6 +23,8 @@ pub struct Problems {
     /// The resources whose templates failed. The error texts could contain secrets, so the list
     /// omits them.
     pub template_failures: Vec<String>,
+    /// The details of those that `gather` makes, for the preview of a deploy.
+    pub gather_failures: Vec<GatherFailure>,
     /// The number of rules that hold back a change until the exports return or an operator acts.
     pub held_rules: usize,
     /// All messages, for the verdict on the host.
@@ -50,7 +53,12 @@ fn kind_of(code: ReasonCode) -> ProblemKind {
 impl Message {
     /// Creates a message that consists of `code` and `text`.
     pub(super) fn new(code: ReasonCode, text: &str) -> Self {
-        Message { text: format!("{code} {text}"), kind: kind_of(code), template_failure: None }
+        Message {
+            text: format!("{code} {text}"),
+            kind: kind_of(code),
+            template_failure: None,
+            gather_failure: None,
+        }
     }
 
     /// Like [`Message::new`], but the message degrades the health whatever its code is.
@@ -79,6 +87,7 @@ impl Message {
             text: held.message.clone(),
             kind: kind_of(held.code),
             template_failure: held.template_failure.clone(),
+            gather_failure: held.gather_failure.clone(),
         }
     }
 }
@@ -93,7 +102,8 @@ pub(super) fn accept_command(rule: &str) -> String {
 pub(super) fn split(messages: Vec<Message>) -> (Vec<String>, Problems) {
     let mut texts = Vec::with_capacity(messages.len());
     let mut problems = Problems::default();
-    for Message { text, kind, template_failure } in messages {
+    for Message { text, kind, template_failure, gather_failure } in messages {
+        problems.gather_failures.extend(gather_failure.map(|failure| *failure));
         problems.add(match template_failure {
             Some(resource) => HostProblem::new(ProblemKind::TemplateFailed, &text).of(resource),
             None => HostProblem::new(kind, &text),

@@ -74,6 +74,7 @@ use self::legacy_rule::MergedRule;
 use self::messages::Message;
 pub use self::messages::Problems;
 use self::occupied::Occupied;
+pub use self::outcome::GatherFailure;
 use self::outcome::{Collection, HeldExport, KeptHosts, ReasonCode};
 pub use self::places::ImpliedEdges;
 pub use self::removal::{read_removals, write_removals};

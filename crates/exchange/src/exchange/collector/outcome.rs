@@ -125,6 +125,20 @@ pub struct HeldExport {
     pub message: String,
     /// If a template failed: the resource as the message names it, such as `file[a] from web1`.
     pub template_failure: Option<String>,
+    /// Set if that template belongs to a rule with `gather`.
+    pub gather_failure: Option<Box<GatherFailure>>,
+}
+
+/// The failure of a template in a rule with `gather`.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct GatherFailure {
+    /// The resource that the rule makes.
+    pub id: ResourceId,
+    pub cause: String,
+    /// Whether a variable or a parameter is unset, which no export can change.
+    pub lacks_variable: bool,
+    /// The complete message for the user.
+    pub message: String,
 }
 
 impl HeldExport {
@@ -139,7 +153,7 @@ impl HeldExport {
     ) -> Self {
         let message = code.message(&subject, rule, cause);
         let template_failure = (code == ReasonCode::Xc05).then_some(subject);
-        HeldExport { id, from, code, message, template_failure }
+        HeldExport { id, from, code, message, template_failure, gather_failure: None }
     }
 
     /// Whether this host may have applied an earlier version of the export. That version may have
