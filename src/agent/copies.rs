@@ -22,7 +22,6 @@ use nix::fcntl::OFlag;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use quorate_base::collections::CollectMap as _;
 use quorate_base::disk::RECORDS;
 use quorate_base::ident::HostName;
 use quorate_base::state_file::{self, Survives};
@@ -120,7 +119,7 @@ fn list(folder: &Path) -> io::Result<BTreeMap<u64, u64>> {
         let size = entry.metadata().ok()?.len().next_multiple_of(BLOCK);
         Some((entry.file_name().to_str()?.parse().ok()?, size))
     };
-    Ok(fs::read_dir(folder)?.flatten().filter_map(copy).collect_map())
+    Ok(fs::read_dir(folder)?.flatten().filter_map(copy).collect::<BTreeMap<_, _>>())
 }
 
 /// Returns a copy, or the changes that would turn today's file into it.

@@ -1,10 +1,10 @@
 //! Keeps the catalog of Puppet in the running program up to date.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
 use super::graph_file::read::ParsedFile;
-use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::HostName;
 use quorate_resources::graph::catalog::{self, Compilation, Splice};
 use quorate_resources::graph::{Collected, Program};
@@ -51,7 +51,7 @@ pub(super) fn exports_for(host: &HostName, collected: &[Collected]) -> Exports {
     let others = collected.iter().filter(|it| it.id.kind() == PUPPET && !it.from.contains(host));
     let data =
         others.filter_map(|it| Some((it.id.name().into(), str_field(&it.fields, DATA)?.into())));
-    Arc::new(data.collect_map())
+    Arc::new(data.collect::<BTreeMap<_, _>>())
 }
 
 impl ParsedFile {

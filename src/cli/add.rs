@@ -18,7 +18,6 @@ use crate::fleet::progress::{Waiting, interruptible, line, say};
 use crate::fleet::ssh::{self, Destination, Input, Package, Session};
 use crate::fleet::summary::Summary;
 use crate::fleet::{EXIT_HOSTS, setup};
-use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::HostName;
 use quorate_base::store::StoreError;
 use quorate_exchange::exchange::requests::Request;
@@ -321,7 +320,7 @@ impl Args {
             if let Some(name) = &name {
                 readmit(name, &connected).await?;
             }
-            let labels = self.label.iter().cloned().collect_map();
+            let labels = self.label.iter().cloned().collect::<BTreeMap<_, _>>();
             let made = HostToken { seconds: 600, uses: 1, shared: Vec::new(), labels }
                 .create(&connected)
                 .await?;

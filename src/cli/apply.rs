@@ -20,7 +20,6 @@ use crate::fleet::progress::{interruptible, result_line};
 use crate::fleet::ssh::{self, Destination, Input, Package, Session};
 use crate::fleet::summary::Summary;
 use crate::stderr::tell;
-use quorate_base::collections::CollectMap as _;
 use quorate_base::diag::Sources;
 use quorate_base::facts::Facts;
 use quorate_base::ident::{HostName, shown};
@@ -226,7 +225,7 @@ impl Args {
         name: &HostName,
         facts: Facts,
     ) -> Result<Listed, CommandError> {
-        let labels = self.label.iter().cloned().collect_map();
+        let labels = self.label.iter().cloned().collect::<BTreeMap<_, _>>();
         let host = Listed { me: ThisHost { labels, ..ThisHost::new(name.clone()) }, facts };
         if !program_of(site, &host)?.collect.is_empty() && !self.alone {
             return Err(CommandError::failed(

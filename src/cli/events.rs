@@ -17,7 +17,6 @@ use crate::fleet::ask::NoAnswer;
 use crate::fleet::subscription::Update;
 use crate::protocol::socket;
 use crate::stderr::tell;
-use quorate_base::collections::OrderBy as _;
 use quorate_base::events::{Event, Listing, Selection, word};
 use quorate_base::ident::{HostName, counted};
 use quorate_cluster::time;
@@ -209,7 +208,7 @@ impl Args {
                 ));
             }
         }
-        rows.order_by_key(|(at_ms, _)| *at_ms);
+        rows.sort_by_key(|(at_ms, _)| *at_ms);
         rows.into_iter().map(|(_, line)| line).collect()
     }
 }

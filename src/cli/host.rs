@@ -12,7 +12,6 @@ use super::{add, jobs, remove};
 use crate::cli::connection::Connection;
 use crate::colour::{Palette, Tone};
 use crate::stderr::tell;
-use quorate_base::collections::CollectMap as _;
 use quorate_cluster::leader::eligible::check_vote_label;
 use quorate_cluster::time;
 use quorate_exchange::exchange::records::record::shown;
@@ -205,7 +204,7 @@ fn label(
     let set: BTreeMap<String, String> = labels
         .iter()
         .filter_map(|Change(key, value)| Some((key.clone(), value.clone()?)))
-        .collect_map();
+        .collect();
     let gone = labels.iter().filter(|Change(_, value)| value.is_none());
     let unset: Vec<String> = gone.map(|Change(key, _)| key.clone()).collect();
     if let Some(both) = unset.iter().find(|key| set.contains_key(*key)) {

@@ -19,7 +19,6 @@ use crate::fleet::roll::{Roll, Row, Stage, revive};
 use crate::fleet::select::select;
 use crate::fleet::ssh::{Destination, Package};
 use crate::fleet::{EXIT_HOSTS, lock};
-use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::HostName;
 use quorate_cluster::runtime::store_access;
 use quorate_exchange::deploy::Step;
@@ -329,7 +328,7 @@ impl Manner {
         };
         let logins = work.log_in(&job.task, self.skip_unavailable);
         let mut ssh = interruptible("nothing was started", logins).await?;
-        let down = ssh.extract_if(.., |_, host| host.is_down).collect_map();
+        let down = ssh.extract_if(.., |_, host| host.is_down).collect::<BTreeMap<_, _>>();
         let mut batches: Vec<_> = down.keys().map(|host| vec![host.clone()]).collect();
         let mut rows = not_started(down.keys().cloned());
         let mut ended = Ok(());
@@ -470,7 +469,7 @@ impl Manner {
 }
 
 fn not_started(hosts: impl IntoIterator<Item = HostName>) -> Rows {
-    hosts.into_iter().map(|host| (host, Row::new(Stage::NotStarted, "not started"))).collect_map()
+    hosts.into_iter().map(|host| (host, Row::new(Stage::NotStarted, "not started"))).collect()
 }
 
 impl Work<'_> {

@@ -17,7 +17,6 @@ use super::request::CommandError;
 use crate::fleet::ask::plain;
 use crate::fleet::deploy::source;
 use crate::stderr::tell;
-use quorate_base::collections::CollectMap as _;
 use quorate_base::facts::Facts;
 use quorate_base::ident::HostName;
 use quorate_resources::kind;
@@ -223,7 +222,7 @@ impl<'a> Bundle<'a> {
 
         let hosts = self.nodes.iter().map(|node| (node.me.host.as_str(), &node.me.labels));
         plan["v"] = 1.into();
-        plan["hosts"] = json!(hosts.collect_map());
+        plan["hosts"] = json!(hosts.collect::<BTreeMap<_, _>>());
         plan["packages"] = self.packages.keys().cloned().collect();
         plan["package_places"] = json!(self.packages);
         let untested = kind::all().iter().filter(|kind| !kind.conduct.runs_in_container);

@@ -14,7 +14,6 @@ use super::connection::Connected;
 use super::known::silent;
 use super::lock::Lock;
 use crate::stderr::tell;
-use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::{HostName, shown_up_to};
 use quorate_base::seal::PrivateKey;
 use quorate_base::secrets::new_key;
@@ -96,7 +95,7 @@ pub(crate) async fn ask<T: DeserializeOwned>(
 ) -> Result<Answers<T>, CommandError> {
     let obstacles =
         hosts.iter().filter_map(|(name, host)| Some((name.clone(), Err(obstacle(host)?))));
-    let mut answers: Answers<T> = obstacles.collect_map();
+    let mut answers: Answers<T> = obstacles.collect::<BTreeMap<_, _>>();
     let asked: Vec<HostName> =
         hosts.keys().filter(|host| !answers.contains_key(host)).cloned().collect();
     let data = directory.map_or(&[][..], Directory::data);
@@ -177,8 +176,10 @@ impl<'a> Asking<'a> {
     ) -> Result<(), CommandError> {
         let Asking { store, limit, data, lock, shows_progress, .. } = *self;
         let id = uuid::Uuid::new_v4().simple().to_string();
-        let mut open =
-            hosts.iter().map(|host| (questions::answer_key(host, &id), host)).collect_map();
+        let mut open = hosts
+            .iter()
+            .map(|host| (questions::answer_key(host, &id), host))
+            .collect::<BTreeMap<_, _>>();
         if open.is_empty() {
             return Ok(());
         }

@@ -7,7 +7,6 @@ use std::time::Duration;
 use super::CommandError;
 use crate::protocol::host_list::HostList;
 pub(crate) use crate::protocol::host_list::update_host;
-use quorate_base::collections::CollectMap as _;
 use quorate_base::facts::{self, Facts, FactsRecord};
 use quorate_base::ident::HostName;
 use quorate_base::store::follow::{FollowEvent, follow};
@@ -87,14 +86,14 @@ impl Known {
         let roster = roster_of(exchange);
         let (exports, digest) = (roster.exports(), roster.digest());
         let record = |it: Entry| Some((facts::host_of(&it.key)?, FactsRecord::decode(&it.value)?));
-        let facts = next().entries.into_iter().filter_map(record).collect_map();
+        let facts = next().entries.into_iter().filter_map(record).collect::<BTreeMap<_, _>>();
         let mut records = next().entries;
         let accepted_keys = records.extract_if(.., |it| it.key == AcceptedKeys::key()).next();
         for host in site.hosts.keys() {
             hosts.entry(host.clone()).or_default();
         }
         let retired = hosts.extract_if(.., |host, _| site.is_decommissioned(host));
-        let retired = retired.filter(|(_, host)| host.online).collect_map();
+        let retired = retired.filter(|(_, host)| host.online).collect::<BTreeMap<_, _>>();
         let deploys = Deploys::new(&records);
         Ok(Known {
             deploys,
@@ -166,7 +165,7 @@ impl Known {
         names
             .into_iter()
             .filter_map(|it| Some((it.clone(), self.hosts.get(it)?.clone())))
-            .collect_map()
+            .collect::<BTreeMap<_, _>>()
     }
 
     /// The site settings as an agent would know them.

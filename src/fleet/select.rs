@@ -10,7 +10,6 @@ pub(crate) use self::nearest::Nearest;
 use super::CommandError;
 use super::deploy::names;
 use super::known::{Known, read_directory};
-use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::{HostName, listed, shown};
 use quorate_base::store::Store;
 use quorate_exchange::deploy::progress::KnownHost;
@@ -57,7 +56,7 @@ pub(crate) fn patterns(
     known: &Known,
 ) -> Result<Vec<String>, CommandError> {
     let sites = LazyCell::new(|| directory.map(sites).unwrap_or_default());
-    let groups = || sites.values().flat_map(|site| site.groups()).collect_map();
+    let groups = || sites.values().flat_map(|site| site.groups()).collect::<BTreeMap<_, _>>();
     let mut patterns: Vec<String> = Vec::new();
     for word in on {
         let found = if let Some((label, value)) = word.split_once('=') {
@@ -117,7 +116,7 @@ pub(crate) fn sites(directory: &Directory) -> BTreeMap<&str, expand::Source> {
     let read = |(name, text)| {
         Some((name, expand::Source::read(name, text, files.clone(), Roles::Used).source?))
     };
-    graphs.filter_map(|name| directory.site(name)).filter_map(read).collect_map()
+    graphs.filter_map(|name| directory.site(name)).filter_map(read).collect()
 }
 
 fn invalid(why: impl ToString) -> CommandError {

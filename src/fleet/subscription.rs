@@ -16,7 +16,6 @@ use super::CommandError;
 use super::ask::{self, Answers, Asking, NoAnswer};
 use super::known::silent;
 use super::select::select;
-use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::HostName;
 use quorate_base::seal::PrivateKey;
 use quorate_base::store::follow::{FollowEvent, follow};
@@ -214,7 +213,7 @@ impl Subscription {
             renew_at: Instant::now() + RENEWAL_INTERVAL,
             deadline: Instant::now() + self.wait,
             is_overdue: false,
-            hosts_by_key: hosts.into_iter().map(with_key).collect_map(),
+            hosts_by_key: hosts.into_iter().map(with_key).collect::<BTreeMap<_, _>>(),
             watch,
         })
     }

@@ -9,7 +9,6 @@ use super::CommandError;
 use super::ask::{Asking, NoAnswer, plain};
 use super::known::Known;
 use super::progress::Waiting;
-use quorate_base::collections::OrderBy as _;
 use quorate_base::ident::HostName;
 use quorate_cluster::Role;
 use quorate_cluster::report::HostReport;
@@ -49,7 +48,7 @@ pub(super) async fn ask_about<T: DeserializeOwned>(
     let is_up = |host: &HostReport| host.member.as_ref().is_some_and(|member| member.up);
     let mut voters: Vec<_> =
         hosts.filter(|host| host.role == Some(Role::Voter) && is_up(host)).collect();
-    voters.order_by_key(|voter| Some(&*voter.host) == subject);
+    voters.sort_by_key(|voter| Some(&*voter.host) == subject);
 
     let signer = access.certificate.as_ref().map(|(_, key)| key);
     let asking = Asking { signer, ..Asking::new(&*store, patience) };

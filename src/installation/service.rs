@@ -5,7 +5,6 @@ use std::fs;
 use std::path::Path;
 
 use super::{Error, run};
-use quorate_base::collections::CollectMap as _;
 
 pub(crate) const UNIT: &str = "/usr/lib/systemd/system/quorate.service";
 /// The settings that `init` and `join` write.
@@ -68,7 +67,7 @@ fn assignments(text: &str) -> Variables {
     let assignment = |word: String| {
         word.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned()))
     };
-    words.filter_map(assignment).collect_map()
+    words.filter_map(assignment).collect()
 }
 
 /// The variables in [`DEFAULTS`].

@@ -5,7 +5,6 @@ use std::io;
 use std::path::Path;
 
 use crate::protocol::socket::{self, Topic};
-use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::HostName;
 use quorate_exchange::exchange::convergence::{self, ConvergenceRecord};
 pub use quorate_protocol::status::*;
@@ -30,7 +29,7 @@ pub(crate) fn with_reports(
     Status {
         cluster_converged: Some(!present.is_empty() && missing.is_empty()),
         cluster_missing: Some(missing),
-        deploys: Some(deploys.collect_map()),
+        deploys: Some(deploys.collect::<BTreeMap<_, _>>()),
         ..status
     }
 }

@@ -11,7 +11,6 @@ use indexmap::{Equivalent, IndexMap};
 use super::eval::Number;
 use super::vars::{Scalar, Val};
 use super::{Dialect, numeral};
-use quorate_base::collections::CollectMap as _;
 use quorate_base::spec;
 
 /// Values by name. Hosts and declarations share them without copies.
@@ -106,7 +105,9 @@ impl Value {
             Value::List(items) => {
                 spec::Value::List(items.into_iter().filter_map(Value::into_field).collect())
             }
-            Value::Map(map) => spec::Value::Map(map.into_iter().filter_map(entry).collect_map()),
+            Value::Map(map) => {
+                spec::Value::Map(map.into_iter().filter_map(entry).collect::<BTreeMap<_, _>>())
+            }
         })
     }
 }

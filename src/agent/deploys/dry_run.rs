@@ -23,7 +23,6 @@ use crate::agent::graph_file::site::SiteInputs;
 use crate::agent::puppet::exports_for;
 use crate::agent::secret_files::{paths_with_secret, sealing_hosts};
 use crate::agent::undo::{HostSite, Preview, owners};
-use quorate_base::collections::OrderBy as _;
 use quorate_base::diag::Diagnostic;
 use quorate_base::facts::Facts;
 use quorate_base::ident::ResourceId;
@@ -429,6 +428,6 @@ fn in_order(graph: &Graph) -> impl Iterator<Item = &Arc<Vertex>> {
     let edges = graph.edges.keys().filter_map(|(from, to)| at(from).zip(at(to)));
     let mut ranked: Vec<_> =
         ranks(ids.len(), edges).into_iter().zip(graph.vertices.values()).collect();
-    ranked.order_by_key(|(rank, _)| *rank);
+    ranked.sort_by_key(|(rank, _)| *rank);
     ranked.into_iter().map(|(_, vertex)| vertex)
 }

@@ -1,6 +1,6 @@
 //! Works through the tasks: commits each candidate, and lists its effects in their order.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,7 +8,6 @@ use super::prepare::{Amendment, Candidate, Change, GraphChange, Obstacle, Omissi
 use super::{Desired, Effect, Message, Newest, Run, Task};
 use crate::agent::graph_file::read::{FileRefused, ParsedFile};
 use crate::agent::puppet::exports_for;
-use quorate_base::collections::CollectMap as _;
 use quorate_exchange::desired::Plan;
 use quorate_resources::engine::Engine;
 use quorate_resources::graph::catalog;
@@ -197,7 +196,8 @@ impl Desired {
         if !outputs.is_empty() {
             let declared = self.active.source.program.resources.iter().map(|spec| &spec.id);
             let declared = declared.filter(|id| id.kind() == OUTPUT);
-            *outputs = declared.filter_map(|id| outputs.remove_entry(id)).collect_map();
+            *outputs =
+                declared.filter_map(|id| outputs.remove_entry(id)).collect::<BTreeMap<_, _>>();
         }
     }
 

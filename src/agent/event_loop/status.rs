@@ -20,7 +20,6 @@ use crate::protocol::status::{
     self, GraphStatus, Health, Mode, Problem, ResourceHealth, ResourceStatus, Status, StoreState,
     StoreStatus, with_reports,
 };
-use quorate_base::collections::CollectMap as _;
 use quorate_base::events::word;
 use quorate_base::ident::ResourceId;
 use quorate_base::metrics::{self, Cluster, Reading};
@@ -275,7 +274,7 @@ impl Agent {
             .engine
             .vertices()
             .map(|one| (&one.id.resource, self.executor.shown_state(&one).as_str()))
-            .collect_map();
+            .collect();
         let state = |id: &ResourceId| states.get(id).map(|state| (*state).to_owned());
         let picture = picture::of(self.desired.program(), &self.executor.running.graph, state);
         let gathered = gathered::files(self.desired.program(), &self.executor.running.graph);

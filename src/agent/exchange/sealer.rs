@@ -10,7 +10,6 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::seal_keys::SealKeys;
-use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::HostName;
 use quorate_base::seal::{PrivateKey, PublicKey};
 use quorate_base::spec::HostSelector;
@@ -123,5 +122,5 @@ fn recipients(
     });
     let hosts = names.filter_map(|name| HostName::parse(name).ok());
     let hosts = hosts.filter(|host| !removed.contains(host));
-    hosts.map(|host| (host.clone(), keys.get(&host, since).copied())).collect_map()
+    hosts.map(|host| (host.clone(), keys.get(&host, since).copied())).collect()
 }

@@ -13,7 +13,6 @@ use std::time::Duration;
 
 use super::{ComingChange, ExportsView};
 use crate::protocol::status::StoreState;
-use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::HostName;
 use quorate_base::store::follow::FollowEvent;
 use quorate_base::store::{Change, LeaseId, Snapshot};
@@ -214,7 +213,10 @@ impl Tracker {
 
     /// The prefixes to watch, by the numbers of their watches.
     pub fn watches(&self) -> BTreeMap<u64, &str> {
-        self.parts.values().map(|part| (part.number, part.prefix.as_str())).collect_map()
+        self.parts
+            .values()
+            .map(|part| (part.number, part.prefix.as_str()))
+            .collect::<BTreeMap<_, _>>()
     }
 
     /// Ends a doubt. The view stays as it is until everything has been read again.
@@ -472,7 +474,7 @@ impl Tracker {
             losses: self.losses,
             exports_revision: revision(Followed::OwnPublisher),
             presence_revision: revision(Followed::OwnPresence),
-            slots: slots.collect_map(),
+            slots: slots.collect::<BTreeMap<_, _>>(),
             whole: self.own.is_complete(&self.host),
             own: self.own.own(&self.host),
             present: self.own.present(&self.host).cloned(),

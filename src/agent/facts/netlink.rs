@@ -12,7 +12,6 @@ use rustix::net::{self, AddressFamily, RecvFlags, SendFlags, SocketFlags, Socket
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
-use quorate_base::collections::{CollectMap as _, OrderBy as _};
 use quorate_base::facts::{Address, DefaultRoute, Interface};
 
 /// The kernel puts at most this many bytes into one datagram of a listing.
@@ -54,10 +53,9 @@ const RTA_MULTIPATH: u16 = 9;
 /// Lists all interfaces, the oldest first.
 pub(super) fn interfaces() -> io::Result<Vec<Interface>> {
     let socket = open()?;
-    let mut all: BTreeMap<u32, Interface> =
-        list(&socket, RTM_GETLINK, link)?.into_iter().collect_map();
+    let mut all: BTreeMap<u32, Interface> = list(&socket, RTM_GETLINK, link)?.into_iter().collect();
     let mut addresses = list(&socket, RTM_GETADDR, address)?;
-    addresses.order_by_key(|(_, created, _)| *created);
+    addresses.sort_by_key(|(_, created, _)| *created);
     for (index, _, address) in addresses {
         all.entry(index).and_modify(|interface| interface.addresses.push(address));
     }

@@ -16,7 +16,6 @@ use nix::fcntl::OFlag;
 use super::directory::{AskedPaths, read_mcl, read_site};
 use super::site::{self, LoadedSite, Secrets};
 use crate::colour::Palette;
-use quorate_base::collections::CollectMap as _;
 use quorate_base::diag::{self, Diagnostic, Severity, Sources};
 use quorate_base::ident::HostName;
 use quorate_base::secrets::age;
@@ -202,7 +201,7 @@ impl Secrets {
     fn decrypt(source: &expand::Source, extras: &Extras) -> Self {
         let given =
             extras.secrets.iter().map(|(path, text)| (path.clone(), Ok(text.expose().into())));
-        let mut all = given.collect_map();
+        let mut all = given.collect::<BTreeMap<_, _>>();
         for secret in source.secrets() {
             all.entry(secret.path.clone()).or_insert_with(|| match &extras.identity {
                 Some(identity) => age::decrypt(&secret.encrypted, identity),

@@ -8,7 +8,6 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use super::read::{Destination, FileRefused, ParsedFile, duplicate_name};
 use crate::agent::private_files;
-use quorate_base::collections::CollectMap as _;
 use quorate_base::diag::{self, Diagnostic, Sources, Span};
 use quorate_base::facts::Facts;
 use quorate_base::ident::ResourceId;
@@ -155,7 +154,7 @@ impl LoadedSite {
                 .open(&me.host, key)
                 .into_iter()
                 .map(|(path, text)| (path, Ok(text)))
-                .collect_map(),
+                .collect::<BTreeMap<_, _>>(),
             (Secrets::Sealed(_), None) => BTreeMap::new(),
         };
         for (secret, text) in

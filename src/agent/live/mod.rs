@@ -21,7 +21,6 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::exchange::ExportsView;
 use super::watch::FileWatcherHandle;
-use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::HostName;
 use quorate_base::spec::{self, Fields};
 use quorate_base::store::Store;
@@ -180,7 +179,8 @@ impl Live {
         let failed = self
             .followed
             .extract_if(.., |query, _| matches!(answers.get(query), Some(Answer::Failed(_))));
-        let failed: Queries = failed.map(|(query, _)| (query, String::new())).collect_map();
+        let failed: Queries =
+            failed.map(|(query, _)| (query, String::new())).collect::<BTreeMap<_, _>>();
         self.start(&failed);
     }
 

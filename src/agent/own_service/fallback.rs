@@ -19,7 +19,6 @@ use serde::{Deserialize, Serialize};
 use crate::agent::systemd;
 use crate::agent::temporary_state::STATE_DIR_VARIABLE;
 use crate::stderr::tell;
-use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::shown_up_to;
 use quorate_base::state_file::{self, Survives};
 
@@ -66,7 +65,7 @@ impl Saved {
         Saved {
             v: VERSION,
             arguments: std::env::args_os().skip(1).map(text).collect(),
-            variables: variables.filter(|(name, _)| is_setting(name)).collect_map(),
+            variables: variables.filter(|(name, _)| is_setting(name)).collect::<BTreeMap<_, _>>(),
             failure: None,
         }
     }

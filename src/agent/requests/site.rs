@@ -15,7 +15,6 @@ use tokio::time::timeout;
 use crate::agent::exchange::body_fetcher;
 use crate::agent::exchange::convergence::{Reports, read_reports};
 use crate::protocol::host_list::HostList;
-use quorate_base::collections::CollectMap as _;
 use quorate_base::facts;
 use quorate_base::ident::{HostName, counted};
 use quorate_base::store::host_settings::{self, HostSettings, LabelError};
@@ -504,7 +503,7 @@ impl SiteRequests {
             grants: grants
                 .into_iter()
                 .map(|(host, slots)| (host, slots.into_iter().map(row).collect()))
-                .collect_map(),
+                .collect::<BTreeMap<_, _>>(),
             deployers,
             readers,
             obstacle: view.obstacle,
@@ -547,7 +546,10 @@ impl SiteRequests {
         names.extend(listing::hosts(&parts, &[]).into_iter().map(|row| row.host));
         let hosts = names.iter().filter_map(|name| HostName::parse(name).ok()).collect();
         let slots = rights::slots(&parts, &hosts, channels);
-        Ok(slots.into_iter().map(|(host, slots)| (host.to_string(), slots)).collect_map())
+        Ok(slots
+            .into_iter()
+            .map(|(host, slots)| (host.to_string(), slots))
+            .collect::<BTreeMap<_, _>>())
     }
 
     async fn purge(&self, from: Option<&str>, dry: bool) -> Result<Answer, Refusal> {

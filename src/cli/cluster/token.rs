@@ -11,7 +11,6 @@ use crate::cli::flags::{self, Flag, Shared as _};
 use crate::cli::outcome::{CommandResult, Completed};
 use crate::fleet::connection::{Connected, Target, block_on};
 use crate::fleet::voter;
-use quorate_base::collections::CollectMap as _;
 use quorate_base::store::host_settings::check_label;
 use quorate_cluster::address::Url;
 use quorate_cluster::requests::{Answer, LoginTerms, Request};
@@ -144,7 +143,7 @@ async fn create(args: &Args) -> Result<NewToken, CommandError> {
         seconds,
         uses,
         shared: args.shared.clone(),
-        labels: args.label.iter().cloned().collect_map(),
+        labels: args.label.iter().cloned().collect::<BTreeMap<_, _>>(),
     };
     let mut connected = None;
     let mut made = match args.connection.target()? {

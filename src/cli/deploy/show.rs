@@ -15,7 +15,6 @@ use crate::fleet::deploy::secrets::NewReaders;
 use crate::fleet::known::Known;
 use crate::protocol::status;
 use crate::stderr::tell;
-use quorate_base::collections::OrderBy as _;
 use quorate_base::ident::{HostName, ResourceId, counted, shown, shown_up_to};
 use quorate_cluster::time;
 use quorate_exchange::deploy::Step;
@@ -260,7 +259,7 @@ fn changes(
         groups.entry(lines).or_default().push(host.as_str());
     }
     let mut groups: Vec<_> = groups.into_iter().filter(|(lines, _)| !lines.is_empty()).collect();
-    groups.order_by_key(|(_, hosts)| hosts[0]);
+    groups.sort_by_key(|(_, hosts)| hosts[0]);
     groups.into_iter().map(|(lines, hosts)| (hosts.join(" "), lines)).collect()
 }
 

@@ -1,7 +1,7 @@
 //! `quorate exports diff FILE` compares the exports in a graph file with the exports that this host
 //! publishes now.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use serde::Serialize;
@@ -14,7 +14,6 @@ use crate::cli::inventory::Listed;
 use crate::cli::request::{CommandError, ask, document};
 use crate::protocol::socket::Topic;
 use crate::protocol::status::Status;
-use quorate_base::collections::{CollectMap as _, OrderBy as _};
 use quorate_base::ident::HostName;
 use quorate_exchange::exchange::Policy;
 use quorate_exchange::exchange::publish::plan::{self, Sealing, WantedExport};
@@ -64,8 +63,11 @@ pub(super) fn run(which: &Which, file: &Path, json: bool) -> Result<String, Comm
 }
 
 fn differences(wanted: &[WantedExport], own: &Listing) -> Vec<Difference> {
-    let mut there =
-        own.rows.iter().map(|row| ((&*row.channel, &*row.kind, &*row.name), row)).collect_map();
+    let mut there = own
+        .rows
+        .iter()
+        .map(|row| ((&*row.channel, &*row.kind, &*row.name), row))
+        .collect::<BTreeMap<_, _>>();
     let mut found = Vec::new();
     let mut say = |mark, (_, kind, name): (&str, &str, &str), what: String| {
         found.push(Difference { mark, kind: kind.to_owned(), name: name.to_owned(), what });
@@ -109,7 +111,7 @@ fn differences(wanted: &[WantedExport], own: &Listing) -> Vec<Difference> {
         }
     }
     there.into_keys().for_each(|at| say('-', at, String::new()));
-    found.order_by(|a, b| (&a.kind, &a.name).cmp(&(&b.kind, &b.name)));
+    found.sort_by(|a, b| (&a.kind, &a.name).cmp(&(&b.kind, &b.name)));
     found
 }
 

@@ -1,5 +1,6 @@
 //! `quorate exports policy` shows, checks, sets and clears the policy for exports.
 
+use std::collections::BTreeMap;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
@@ -10,7 +11,6 @@ use crate::cli::check;
 use crate::cli::connection::Connection;
 use crate::cli::flags::{Flag, Shared as _};
 use crate::cli::request::{CommandError, EXIT_CODES, document, read as read_site, request_change};
-use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::HostName;
 use quorate_base::spec::rule::PolicyRule;
 use quorate_exchange::exchange::records::record::shown;
@@ -176,7 +176,7 @@ fn check(args: &WithFile) -> Result<String, CommandError> {
         let info = HostInfo { labels: row.labels, ..HostInfo::default() };
         Some((HostName::parse(&row.host).ok()?, info))
     });
-    let hosts: std::collections::BTreeMap<HostName, HostInfo> = hosts.collect_map();
+    let hosts: std::collections::BTreeMap<HostName, HostInfo> = hosts.collect::<BTreeMap<_, _>>();
     let mut denied = Vec::new();
     for row in &listing.rows {
         let Ok(from) = HostName::parse(&row.from) else { continue };

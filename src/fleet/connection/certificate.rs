@@ -9,7 +9,6 @@ use std::path::{Path, PathBuf};
 
 use crate::agent::Surroundings;
 use crate::fleet::CommandError;
-use quorate_base::collections::OrderBy as _;
 use quorate_base::state_file::{Survives, write};
 use quorate_cluster::runtime::Deployer;
 use quorate_cluster::tls::Secret;
@@ -109,7 +108,7 @@ pub(super) fn remembered() -> Vec<Remembered> {
         Some(Remembered { name, seeds, join_port, folder })
     };
     let mut known: Vec<Remembered> = all(&[]).into_iter().filter_map(one).collect();
-    known.order_by(|one, other| one.name.cmp(&other.name));
+    known.sort_by(|one, other| one.name.cmp(&other.name));
     known
 }
 

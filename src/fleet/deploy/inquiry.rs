@@ -9,7 +9,6 @@ use crate::fleet::ask::ask;
 use crate::fleet::connection::Connected;
 use crate::fleet::known::Known;
 use crate::protocol::status::Status;
-use quorate_base::collections::OrderBy as _;
 use quorate_base::events::{Action, Event, Listing, Selection};
 use quorate_base::ident::HostName;
 use quorate_exchange::deploy::rollout::RollbackResult;
@@ -95,7 +94,7 @@ pub(crate) async fn undos(
         let start = events.iter().rposition(|event| event.action == Action::RolledBack);
         events.drain(..start.unwrap_or_default());
         events.retain(|event| event.action == Action::Undone || event.action == Action::Kept);
-        events.order_by(|left, right| left.text.cmp(&right.text));
+        events.sort_by(|left, right| left.text.cmp(&right.text));
         undos.insert(host, events);
     }
     Ok(undos)

@@ -12,7 +12,6 @@ use crate::fleet::ask::{Answers, Asking, NoAnswer};
 use crate::fleet::lock::Lock;
 use crate::fleet::ssh::{Destination, Input, Package, Server, Session};
 use crate::protocol::status::Status;
-use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::HostName;
 use quorate_base::seal::PublicKey;
 use quorate_base::secrets::new_key;
@@ -129,7 +128,7 @@ impl Link {
         let keys = hosts
             .iter()
             .filter_map(|host| Some((host.to_string(), *keys.get(host)?)))
-            .collect_map();
+            .collect::<BTreeMap<_, _>>();
         let sealed = new_key().and_then(|sender| job.seal(&sender, &keys));
         let sealed =
             sealed.ok_or_else(|| CommandError::failed("a host has an invalid public key"))?;

@@ -1,11 +1,11 @@
 //! The content of `cluster.conf`, and how the flags of `init` and `join` relate to it.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
 use super::Setup;
 use crate::installation::PROGRAM;
 use crate::installation::service::Variables;
-use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::HostName;
 use quorate_cluster::address::{CLIENT_PORT, Url};
 
@@ -34,7 +34,9 @@ impl Settings {
         let assignments = text.lines().filter_map(|line| line.strip_prefix("Environment="));
         let assignments = assignments.filter_map(|assignment| assignment.split_once('='));
         Settings {
-            variables: assignments.map(|(name, value)| (name.into(), value.into())).collect_map(),
+            variables: assignments
+                .map(|(name, value)| (name.into(), value.into()))
+                .collect::<BTreeMap<_, _>>(),
             follows: text.lines().any(|line| line.starts_with("ExecStart=")),
         }
     }

@@ -6,8 +6,6 @@ mod sources;
 
 use std::collections::BTreeMap;
 
-use crate::collections::{CollectMap as _, OrderBy as _};
-
 pub use render::{render, render_for_log};
 pub use secret::without_details;
 pub use sources::Sources;
@@ -84,7 +82,7 @@ impl Diagnostic {
 /// Sorts diagnostics by position and removes duplicates. Duplicates arise when a YAML alias is used
 /// more than once.
 pub fn sort(diagnostics: &mut Vec<Diagnostic>) {
-    diagnostics.order_by(|a, b| (a.span, &a.message).cmp(&(b.span, &b.message)));
+    diagnostics.sort_by(|a, b| (a.span, &a.message).cmp(&(b.span, &b.message)));
     diagnostics.dedup();
 }
 
@@ -131,7 +129,7 @@ pub fn suggest<'a>(
     if let Some(name) = nearest(typed, candidates.clone()) {
         return Some(format!("did you mean `{name}`?"));
     }
-    let known: BTreeMap<&str, ()> = candidates.into_iter().map(|name| (name, ())).collect_map();
+    let known: BTreeMap<&str, ()> = candidates.into_iter().map(|name| (name, ())).collect();
     if known.is_empty() || known.len() > MAX_LISTED {
         return None;
     }

@@ -14,7 +14,6 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tokio::sync::watch;
 
-use crate::collections::OrderBy as _;
 use crate::events::{Event, History, Listing, Selection};
 use crate::state_file::{self, Survives};
 use crate::task;
@@ -127,7 +126,7 @@ impl Saved {
             let bytes = fs::read(&self.path).unwrap_or_default();
             let mut events: Vec<_> = bytes.split(|byte| *byte == b'\n').filter_map(parse).collect();
             events.retain(|event| event.n <= unread);
-            events.order_by_key(|event| event.n);
+            events.sort_by_key(|event| event.n);
             events.dedup_by_key(|event| event.n);
             lock(&HISTORY).add_earlier(events);
         }

@@ -8,7 +8,6 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use serde_json::{Value as Json, json};
 
-use crate::collections::CollectMap as _;
 use crate::ident::{HostName, decode_segment, encode_segment};
 use crate::spec::Value;
 use crate::store::PREFIX;
@@ -91,7 +90,7 @@ impl Facts {
     /// Reads facts that another host wrote. Skips all that is unknown, malformed or too large.
     pub fn from_json(json: &Json) -> Facts {
         let known = NAMES.iter().filter_map(|name| Some(((*name).to_owned(), fact(name, json)?)));
-        let mut facts = Facts(known.collect_map());
+        let mut facts = Facts(known.collect::<BTreeMap<_, _>>());
         if let Some(addresses) = json["addresses"].as_object() {
             let parsed = addresses.iter().filter_map(|(name, address)| {
                 Some((name.as_str(), address.as_str()?.parse().ok()?))

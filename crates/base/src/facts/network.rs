@@ -5,8 +5,6 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use crate::collections::{CollectMap as _, OrderBy as _};
-
 /// Containers and virtual machines of this host hang on bridges whose names start like this.
 const GUEST_BRIDGES: [&str; 8] =
     ["br-", "cni", "docker", "incusbr", "lxcbr", "lxdbr", "podman", "virbr"];
@@ -105,7 +103,7 @@ impl Family {
         let primary = interfaces.iter().filter_map(|one| {
             Some((one.name.clone(), one.primary(is_ipv6, self.primary.get(&one.name).copied())?))
         });
-        self.primary = primary.collect_map();
+        self.primary = primary.collect::<BTreeMap<_, _>>();
         let routes = interfaces.iter().flat_map(|one| one.routes.iter().map(|it| (it, &one.name)));
         let best = routes
             .filter(|(route, _)| route.is_ipv6 == is_ipv6)
@@ -151,7 +149,7 @@ impl Network {
 
         self.names = interfaces.iter().map(|one| one.name.clone()).collect();
         let uplinks = [self.v4.uplink.as_ref(), self.v6.uplink.as_ref()];
-        self.names.order_by_key(|name| !uplinks.contains(&Some(name)));
+        self.names.sort_by_key(|name| !uplinks.contains(&Some(name)));
     }
 
     /// The primary IPv4 address on the interface of the default route for IPv4. A host without

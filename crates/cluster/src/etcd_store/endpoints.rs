@@ -24,7 +24,6 @@ use super::Access;
 use super::connections::Connections;
 use super::error::{Cause, is_silence, requires_root, tls_error};
 use super::login::ConnectError;
-use quorate_base::collections::OrderBy as _;
 use quorate_base::store::PREFIX;
 use quorate_base::store::retry::{SHORTEST_LIMIT, SLOW_WINDOW, jittered};
 use quorate_base::task;
@@ -225,7 +224,7 @@ impl Endpoints {
     pub(crate) fn urls_active_first(&self) -> Vec<String> {
         let inner = self.guard();
         let mut urls = inner.urls.clone();
-        urls.order_by_key(|url| inner.active.as_ref().is_none_or(|active| *active.url != **url));
+        urls.sort_by_key(|url| inner.active.as_ref().is_none_or(|active| *active.url != **url));
         urls
     }
 
@@ -612,7 +611,7 @@ fn in_stable_order(known: &[String], mut new: Vec<String>) -> Vec<String> {
     new.sort();
     new.dedup();
     let place = |url: &String| known.iter().position(|k| k == url).unwrap_or(usize::MAX);
-    new.order_by_key(place);
+    new.sort_by_key(place);
     new
 }
 

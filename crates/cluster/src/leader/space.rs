@@ -8,7 +8,6 @@
 use std::time::Duration;
 
 use crate::topology::Member;
-use quorate_base::collections::OrderBy as _;
 
 /// A warning is logged when the store's size reaches this percentage of the quota.
 const WARN_PERCENT: u64 = 80;
@@ -305,7 +304,7 @@ fn give_back(sight: &SpaceUsage, member: Usage) -> Option<Step> {
 
 fn leader_last(sight: &SpaceUsage) -> Vec<Usage> {
     let mut members = sight.members.clone();
-    members.order_by_key(|m| (m.id == sight.leader, m.id));
+    members.sort_by_key(|m| (m.id == sight.leader, m.id));
     members
 }
 

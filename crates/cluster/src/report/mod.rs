@@ -13,7 +13,6 @@ use super::time;
 use super::topology::MemberStatus;
 use super::topology::records::Records;
 use super::topology::status::{ClusterStatus, ClusterView, MemberView, Role, votes_of};
-use quorate_base::collections::OrderBy as _;
 use quorate_base::ident::counted;
 
 pub mod text;
@@ -335,7 +334,7 @@ fn hosts(facts: &Facts<'_>, view: &ClusterView, records: &Records) -> Vec<HostRe
         }
         host.why = reasons(host, facts, records, &held);
     }
-    hosts.order_by_key(|one| (one.role.map_or(9, rank), one.host.clone()));
+    hosts.sort_by_key(|one| (one.role.map_or(9, rank), one.host.clone()));
     hosts
 }
 

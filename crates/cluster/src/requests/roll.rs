@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 
 use crate::report::{Cluster, HostReport, Report};
 use crate::topology::status::Role;
-use quorate_base::collections::{CollectMap as _, OrderBy as _};
 use quorate_base::ident::counted;
 
 /// The next step of a rolling restart.
@@ -25,7 +24,7 @@ pub enum NextRestart {
 /// start time changes, that agent has restarted.
 pub fn before(report: &Report) -> BTreeMap<String, u64> {
     let hosts = report.cluster.iter().flat_map(|cluster| &cluster.hosts);
-    hosts.filter_map(|one| Some((one.host.clone(), one.agent.as_ref()?.started))).collect_map()
+    hosts.filter_map(|one| Some((one.host.clone(), one.agent.as_ref()?.started))).collect()
 }
 
 /// Checks that a rolling restart may begin.
@@ -61,7 +60,7 @@ pub fn next(
     };
     let mut left: Vec<&HostReport> =
         cluster.hosts.iter().filter(|one| is_left(one, before)).collect();
-    left.order_by_key(|one| (order(one), one.host.clone()));
+    left.sort_by_key(|one| (order(one), one.host.clone()));
     let missing = before.keys().find(|name| cluster.hosts.iter().all(|one| one.host != **name));
     if let Some(name) = missing {
         return NextRestart::Wait(format!("{name} is not back yet"));
@@ -91,7 +90,7 @@ pub fn next(
 pub fn order_of(report: &Report) -> Vec<String> {
     let hosts = report.cluster.iter().flat_map(|cluster| &cluster.hosts);
     let mut hosts: Vec<&HostReport> = hosts.filter(|one| one.agent.is_some()).collect();
-    hosts.order_by_key(|one| (order(one), one.host.clone()));
+    hosts.sort_by_key(|one| (order(one), one.host.clone()));
     hosts.into_iter().map(|one| one.host.clone()).collect()
 }
 

@@ -1,5 +1,6 @@
 //! Lets a command connect to the store with the URLs and credentials of the local agent.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
@@ -17,7 +18,6 @@ use crate::tls::Secret;
 use crate::topology::records::Records;
 use crate::topology::status::{add_records, missing_voters, view_of};
 use crate::{ClusterStatus, ClusterView, Role};
-use quorate_base::collections::CollectMap as _;
 use quorate_base::store::Store;
 
 /// Returns this agent's store URLs and credentials, for use by a CLI command.
@@ -82,8 +82,10 @@ pub async fn report(access: StoreAccess) -> Option<Report> {
     }
     view.note = missing_voters(&view);
     let status = ClusterStatus { cluster: Some(view), ..ClusterStatus::new(Role::Client, "") };
-    let answers =
-        members.into_iter().filter_map(|it| Some((show_id(it.id), it.status?))).collect_map();
+    let answers = members
+        .into_iter()
+        .filter_map(|it| Some((show_id(it.id), it.status?)))
+        .collect::<BTreeMap<_, _>>();
     let records = records.as_ref();
     Some(report::assemble(&Facts { now, host: "", status: &status, members: &answers, records }))
 }

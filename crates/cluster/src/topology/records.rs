@@ -8,7 +8,6 @@ use crate::records::keys::{
     self, AwayRecord, ChangeRecord, ClusterRecord, ControllerRecord, EndpointsRecord, HostRecord,
     LeaveRecord, NominateRecord, PerHost, QuarantineRecord, SizeRecord, VolunteerRecord,
 };
-use quorate_base::collections::CollectMap as _;
 use quorate_base::store::host_settings::HostSettings;
 use quorate_base::store::{Entry, LeaseId};
 
@@ -112,7 +111,7 @@ impl Records {
     /// The offline hosts that have a time at which they were last seen.
     pub fn offline(&self) -> BTreeMap<String, u64> {
         let offline = self.last_seen.iter().filter(|(host, _)| !self.hosts.contains_key(*host));
-        offline.map(|(host, seen)| (host.clone(), seen.record.at)).collect_map()
+        offline.map(|(host, seen)| (host.clone(), seen.record.at)).collect::<BTreeMap<_, _>>()
     }
 
     /// Parses the entries found below each prefix.
@@ -149,7 +148,7 @@ fn one<T: keys::StoredRecord>(list: &[Entry]) -> Option<Versioned<T>> {
 }
 
 fn by_host<T: keys::StoredRecord>(kind: PerHost, list: &[Entry]) -> ByHost<T> {
-    list.iter().filter_map(|entry| Some((kind.host(&entry.key)?, versioned(entry)?))).collect_map()
+    list.iter().filter_map(|entry| Some((kind.host(&entry.key)?, versioned(entry)?))).collect()
 }
 
 fn versioned<T: keys::StoredRecord>(entry: &Entry) -> Option<Versioned<T>> {

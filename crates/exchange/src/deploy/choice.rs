@@ -9,7 +9,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use thiserror::Error;
 
 use super::record::{self, Before, DeployRecord, RunningDeploy};
-use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::{HostName, shown};
 use quorate_base::store::{Change, Entry};
 use quorate_template::matching::Globs;
@@ -245,7 +244,7 @@ impl Deploys {
     pub fn before(&self, hosts: impl Iterator<Item = (HostName, Option<u64>)>) -> Before {
         let all = self.active().rfind(|(_, record)| record.on.is_none()).map_or(0, |(id, _)| id);
         let hosts = hosts.map(|(host, id)| (host.to_string(), id.unwrap_or_default()));
-        Before { all, hosts: hosts.filter(|(_, id)| *id != all).collect_map() }
+        Before { all, hosts: hosts.filter(|(_, id)| *id != all).collect::<BTreeMap<_, _>>() }
     }
 
     /// The newest rolled-back deploy that targets this host.

@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use thiserror::Error;
 
-use quorate_base::collections::OrderBy as _;
 use quorate_base::ident::{HostName, counted, shown};
 
 /// The maximum number of files in a deploy.
@@ -116,7 +115,7 @@ impl Directory {
     pub fn new(mut files: Vec<SourceFile>) -> Result<Self, DirectoryError> {
         let sizes = files.iter().map(|file| (file.path.as_str(), file.bytes.len() as u64));
         check_limits(sizes)?;
-        files.order_by(|a, b| a.path.cmp(&b.path));
+        files.sort_by(|a, b| a.path.cmp(&b.path));
         let listed = files.iter().map(|file| Listed {
             path: file.path.clone(),
             size: file.bytes.len(),
@@ -244,7 +243,7 @@ pub fn check_limits<'a>(
         return Ok(());
     }
     let mut largest: Vec<(&str, u64)> = files.collect();
-    largest.order_by_key(|(path, size)| (std::cmp::Reverse(*size), *path));
+    largest.sort_by_key(|(path, size)| (std::cmp::Reverse(*size), *path));
     let named = largest.iter().take(NAMED);
     let named =
         named.map(|(path, size)| format!("{} ({} MiB)", shown(path), size.div_ceil(1 << 20)));

@@ -10,7 +10,6 @@ use crate::exchange::convergence::{
 };
 use crate::generation::GENERATION;
 use crate::turns::TurnReport;
-use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::{HostName, Lenient, counted, shown, shown_up_to};
 use quorate_base::spec::rule::Wait;
 
@@ -305,7 +304,7 @@ pub fn states(
     let mut states: BTreeMap<HostName, HostState> = hosts
         .iter()
         .map(|(name, known)| (name.clone(), HostState::of(name, known, deploys)))
-        .collect_map();
+        .collect();
     // A host that distrusts the store has finished only if it neither exports nor collects.
     let seen: Vec<(&HostName, &str)> = (hosts.iter())
         .filter(|(name, known)| states[*name].is_done() && !known.distrusts_store())

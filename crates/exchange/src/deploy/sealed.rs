@@ -12,7 +12,6 @@ use serde::{Deserialize, Serialize};
 
 use super::directory::digest;
 use super::{Directory, DirectoryError, SourceFile};
-use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::HostName;
 use quorate_base::seal::{PrivateKey, PublicKey};
 use quorate_site::expand::Secret;
@@ -101,7 +100,7 @@ impl Sealed {
             let text = key.open(&context(path, &entry.sha256), host.as_str(), &own, &data)?;
             Some((path.clone(), String::from_utf8(text.to_vec()).ok()?))
         };
-        self.secrets.iter().filter_map(open).collect_map()
+        self.secrets.iter().filter_map(open).collect::<BTreeMap<_, _>>()
     }
 
     /// The keys of a secret that holds a map, if they are stored for this version of its file.
@@ -122,7 +121,7 @@ impl Sealed {
         let readers = self.secrets.values().flat_map(|entry| &entry.readers);
         readers
             .filter_map(|(name, it)| HostName::parse(name).ok().zip(PublicKey::parse(&it.public)))
-            .collect_map()
+            .collect::<BTreeMap<_, _>>()
     }
 
     /// The digest that a directory has without its sealed secrets.
@@ -164,13 +163,17 @@ impl Sealed {
     /// The name of a host whose public key is invalid.
     pub fn seal(&mut self, wanted: &Wanted, text: &str, sender: &PrivateKey) -> Result<(), String> {
         let (path, sha256) = (&wanted.secret.path, digest(&wanted.secret.encrypted));
-        let hosts = wanted.readers.iter().map(|(host, key)| (host.to_string(), *key)).collect_map();
+        let hosts = wanted
+            .readers
+            .iter()
+            .map(|(host, key)| (host.to_string(), *key))
+            .collect::<BTreeMap<_, _>>();
         let sealed = sender.seal(&context(path, &sha256), text.as_bytes(), &hosts)?;
         let reader = |(host, key): (String, Vec<u8>)| {
             let reader = Reader { public: hosts[&host].to_string(), key: STANDARD.encode(key) };
             (host, reader)
         };
-        let readers = sealed.keys.into_iter().map(reader).collect_map();
+        let readers = sealed.keys.into_iter().map(reader).collect::<BTreeMap<_, _>>();
         let entry = Entry { sha256, readers, data: STANDARD.encode(sealed.bytes), outline: None };
         self.secrets.insert(path.clone(), entry);
         Ok(())

@@ -14,7 +14,6 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::exchange::convergence::Pause;
-use quorate_base::collections::CollectMap as _;
 use quorate_base::seal::{PrivateKey, PublicKey};
 
 /// The format version of a [`Job`] and of an [`Outcome`].
@@ -309,7 +308,10 @@ impl Job {
     ) -> Option<SealedJob> {
         let sealed = sender.seal(CONTEXT, &serde_json::to_vec(self).ok()?, hosts).ok()?;
         let keys = sealed.keys.into_iter().map(|(host, key)| (host, STANDARD.encode(key)));
-        Some(SealedJob { keys: keys.collect_map(), data: STANDARD.encode(sealed.bytes) })
+        Some(SealedJob {
+            keys: keys.collect::<BTreeMap<_, _>>(),
+            data: STANDARD.encode(sealed.bytes),
+        })
     }
 
     /// Returns `None` if the format is invalid or unknown.

@@ -9,7 +9,6 @@ use petgraph::algo::kosaraju_scc;
 use petgraph::graph::{DiGraph, NodeIndex};
 
 use super::EdgeSpec;
-use quorate_base::collections::OrderBy as _;
 use quorate_base::diag::Diagnostic;
 use quorate_base::ident::ResourceId;
 
@@ -64,7 +63,7 @@ fn tangle(graph: &Edges<'_>, members: &[NodeIndex]) -> Option<Diagnostic> {
         others.sort();
         message.push_str(&format!("; other resources in connected cycles: {}", others.join(", ")));
     }
-    steps.order_by_key(|edge| edge.from_span);
+    steps.sort_by_key(|edge| edge.from_span);
     let (last, first) = steps.split_last()?;
     let mut found = Diagnostic::error(last.from_span, message)
         .with_help("remove one of these edges; resources in a cycle can never start");
@@ -88,7 +87,7 @@ fn shortest_ring(
     while let Some(node) = waiting.pop_front() {
         let mut next: Vec<NodeIndex> =
             graph.neighbors(node).filter(|other| inside.contains(other)).collect();
-        next.order_by_key(|other| graph[*other]);
+        next.sort_by_key(|other| graph[*other]);
         for other in next {
             if other == start {
                 let mut ring = vec![node];

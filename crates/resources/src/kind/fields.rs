@@ -10,7 +10,6 @@ use std::path::PathBuf;
 
 use super::{FieldError, str_field};
 use crate::machine::path::clean;
-use quorate_base::collections::CollectMap as _;
 use quorate_base::spec::{Fields, Value};
 
 /// The longest path that the kernel accepts, in bytes, without the final NUL byte.
@@ -175,7 +174,9 @@ impl<'a> Reader<'a> {
     pub(crate) fn map(&self, name: &str) -> BTreeMap<String, String> {
         let Some(Value::Map(items)) = self.fields.get(name) else { return BTreeMap::new() };
         let items = items.iter();
-        items.filter_map(|(key, value)| Some((key.clone(), as_text(value)?))).collect_map()
+        items
+            .filter_map(|(key, value)| Some((key.clone(), as_text(value)?)))
+            .collect::<BTreeMap<_, _>>()
     }
 
     /// Rejects each field in `names` whose value contains a NUL byte. The kernel would ignore the

@@ -10,7 +10,6 @@ use serde_json::Value as Json;
 use super::SharedOwner;
 use crate::kind::ARCHIVE;
 use crate::kinds::file::snapshot::{DIRECTORY, LINK, MISSING};
-use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Value};
 
@@ -344,11 +343,11 @@ pub(crate) fn fields_of(stored: &BTreeMap<String, Json>) -> Fields {
 /// The fields with these names, in their form in the ledger.
 pub(crate) fn stored(fields: &Fields, names: &[&str]) -> BTreeMap<String, Json> {
     let chosen = fields.iter().filter(|(name, _)| names.contains(name));
-    chosen.map(|(name, value)| (name.to_owned(), value.to_json())).collect_map()
+    chosen.map(|(name, value)| (name.to_owned(), value.to_json())).collect()
 }
 
 fn map_of<'a>(map: impl IntoIterator<Item = (&'a String, &'a Json)>) -> BTreeMap<String, Value> {
-    map.into_iter().filter_map(|(name, json)| Some((name.clone(), value_of(json)?))).collect_map()
+    map.into_iter().filter_map(|(name, json)| Some((name.clone(), value_of(json)?))).collect()
 }
 
 fn value_of(json: &Json) -> Option<Value> {

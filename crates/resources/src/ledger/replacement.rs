@@ -14,7 +14,6 @@ use crate::kinds::edit;
 use crate::kinds::file::snapshot::{MISSING, Snapshot};
 use crate::kinds::validate::run_apart;
 use crate::machine::atomic_write::blocking;
-use quorate_base::collections::OrderBy as _;
 use quorate_base::ident::listed;
 
 /// How much content of old files the agent holds in memory, in bytes.
@@ -211,7 +210,7 @@ impl Replacement {
         let mut done = step.current();
         done.retain(|entry| matches!(entry.fate, Fate::Done { .. }));
         // A directory comes before its files.
-        done.order_by(|left, right| left.claim.path().cmp(&right.claim.path()));
+        done.sort_by(|left, right| left.claim.path().cmp(&right.claim.path()));
 
         // After a power loss, an object that has come back must still have its undo.
         let due = done.iter().map(|it| Entry { fate: Fate::Due(Reason::Gone), ..it.clone() });

@@ -17,7 +17,6 @@ use crate::kind::{Context, Hints, Outcome, Resource, Watch};
 use crate::kinds::account::access::{Loss, ONE_AT_A_TIME};
 use crate::kinds::edit::{Edit, Plan};
 use crate::kinds::validate::run_apart;
-use quorate_base::collections::OrderBy as _;
 
 /// How many possible predecessors an edit tries one by one. Each attempt runs `validate`.
 const SINGLE_ATTEMPTS_MAX: usize = 8;
@@ -204,7 +203,7 @@ impl Swap {
                 }
             }
         }
-        all.order_by_key(|old| Reverse(old.job.entry.n));
+        all.sort_by_key(|old| Reverse(old.job.entry.n));
         all.into()
     }
 }

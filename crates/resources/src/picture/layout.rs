@@ -3,8 +3,6 @@
 
 use std::ops::Range;
 
-use quorate_base::collections::OrderBy as _;
-
 /// The maximum number of bends in all edges together. If a picture needs more bends, its edges are
 /// drawn as straight lines.
 ///
@@ -113,7 +111,7 @@ fn order(spots: &mut [Spot], columns: &mut [Vec<usize>], forward: bool) {
     for column in in_direction(columns.len(), forward) {
         let mut wanted: Vec<(f64, usize)> =
             columns[column].iter().map(|at| (mean(spots, *at, forward), *at)).collect();
-        wanted.order_by(|one, other| one.0.total_cmp(&other.0));
+        wanted.sort_by(|one, other| one.0.total_cmp(&other.0));
         columns[column] = wanted.into_iter().map(|(_, at)| at).collect();
         stack(spots, &columns[column]);
     }

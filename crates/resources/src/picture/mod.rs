@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::graph::{self, EdgeOrigin, Graph, Origin, Program};
-use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::ResourceId;
 
 mod dot;
@@ -160,8 +159,7 @@ impl Picture {
     /// The edges whose ends are both in the picture.
     fn ends(&self) -> Vec<Ends<'_>> {
         let all = self.resources.iter().enumerate();
-        let places: BTreeMap<&str, usize> =
-            all.map(|(at, one)| (one.id.as_str(), at)).collect_map();
+        let places: BTreeMap<&str, usize> = all.map(|(at, one)| (one.id.as_str(), at)).collect();
         let ends = self.edges.iter().filter_map(|link| {
             let (from, to) = (places.get(link.from.as_str())?, places.get(link.to.as_str())?);
             Some(Ends { from: *from, to: *to, link })

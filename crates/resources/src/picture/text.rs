@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use super::{Picture, plain};
-use quorate_base::collections::OrderBy as _;
 use quorate_base::ident::counted;
 
 /// The maximum width of the name column. A longer name pushes the rest of its line to the right.
@@ -24,7 +23,7 @@ pub fn text(picture: &Picture) -> String {
     }
     let ranks = picture.ranks();
     let mut order: Vec<usize> = (0..picture.resources.len()).collect();
-    order.order_by_key(|at| (ranks[*at], *at));
+    order.sort_by_key(|at| (ranks[*at], *at));
     let lines: Vec<(String, String)> = order
         .into_iter()
         .map(|at| {

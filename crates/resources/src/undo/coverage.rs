@@ -8,7 +8,7 @@ use crate::graph::{Graph, Program, ResourceSpec};
 use crate::kind::fields::flag;
 use crate::kind::{ARCHIVE, WAITS};
 use crate::ledger::{self, Claim, Part};
-use quorate_base::collections::{OrderBy as _, QuickMap};
+use quorate_base::collections::QuickMap;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 
@@ -123,7 +123,7 @@ impl<'a> Coverage<'a> {
         let inside = format!("{}/", claim.object);
         let sorted = self.sorted_paths.get_or_init(|| {
             let mut all = Vec::from_iter(self.paths.iter().map(|(path, id)| (path.clone(), *id)));
-            all.order_by(|left, right| left.0.cmp(&right.0));
+            all.sort_by(|left, right| left.0.cmp(&right.0));
             all
         });
         let first = sorted.partition_point(|(path, _)| *path < inside);

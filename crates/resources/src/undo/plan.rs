@@ -15,7 +15,6 @@ use crate::kinds::file::privacy;
 use crate::ledger::{
     self, Basis, Claim, Entries, Entry, Fate, Hold, Part, Reason, Revision, SharedOwner,
 };
-use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, UndoWhen};
 
@@ -271,7 +270,7 @@ pub fn holds<'e>(entries: impl IntoIterator<Item = &'e Entry>) -> BTreeMap<&'e s
         Fate::Held(hold) => Some((&*entry.owner.resource, hold)),
         _ => None,
     };
-    entries.into_iter().filter_map(hold).collect_map()
+    entries.into_iter().filter_map(hold).collect()
 }
 
 /// Whether a created file is still needed, although no resource decides its content any more.

@@ -6,7 +6,6 @@ use crate::graph::{Graph, Vertex};
 use crate::kind::VALIDATE;
 use crate::kinds::validate::set_of;
 use crate::ledger::{self, Entries, Fate, Part};
-use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::ResourceId;
 
 /// How many failed resources the ledger remembers.
@@ -54,7 +53,7 @@ fn digest(vertex: &Vertex) -> String {
 pub fn failing<'a>(vertices: impl Iterator<Item = &'a Vertex>) -> BTreeMap<String, String> {
     let is_validated = |it: &&Vertex| it.id.kind() == VALIDATE || it.fields.contains_key(VALIDATE);
     let plain = vertices.filter(|vertex| !is_validated(vertex)).take(FAILING_MAX);
-    plain.map(|vertex| (vertex.id.to_string(), digest(vertex))).collect_map()
+    plain.map(|vertex| (vertex.id.to_string(), digest(vertex))).collect()
 }
 
 impl Progress {

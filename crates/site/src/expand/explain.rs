@@ -13,7 +13,6 @@ use super::values::{Action, Applied, Override, one_line};
 use super::walk::{Placed, Walk};
 use super::{Host, Memo, Source};
 use crate::mcl::Input;
-use quorate_base::collections::CollectMap as _;
 use quorate_base::diag::{Diagnostic, Span};
 use quorate_base::ident::{ResourceId, listed};
 use quorate_template::{Read, Value, Work, known};
@@ -150,11 +149,11 @@ impl Walk<'_> {
         };
         let fields = match &item.made {
             Made::Resource(spec) | Made::Failure(spec) => {
-                spec.fields.iter().map(field).collect_map()
+                spec.fields.iter().map(field).collect::<BTreeMap<_, _>>()
             }
             Made::Rule(rule) => {
                 let fields = rule.gather.as_ref().map_or(&rule.set, |gather| &gather.fields);
-                fields.iter().map(|(key, value)| field((key, value))).collect_map()
+                fields.iter().map(|(key, value)| field((key, value))).collect::<BTreeMap<_, _>>()
             }
             Made::Edge(_) | Made::Use(..) | Made::Refresh => BTreeMap::new(),
         };
@@ -172,7 +171,7 @@ impl Walk<'_> {
             role: used.map(|_| self.path(*frame)),
             used_at: used.map(|span| self.place(span)),
             item: item.item.as_ref().map(one_line),
-            inputs: declaration.inputs().iter().map(input).collect_map(),
+            inputs: declaration.inputs().iter().map(input).collect::<BTreeMap<_, _>>(),
             fields,
         }
     }

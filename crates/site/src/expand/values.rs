@@ -11,7 +11,6 @@ use super::hosts::{Selector, groups_of};
 use super::masks::mask_of;
 use super::secret_map::{self, SecretContent};
 use super::{Host, Private, Secret, Source};
-use quorate_base::collections::CollectMap as _;
 use quorate_base::diag::{Diagnostic, Span};
 use quorate_base::ident::shown;
 use quorate_template::{Dialect, Dict, Named, Read, Value, Work};
@@ -444,7 +443,10 @@ impl Source {
             ("facts", host.facts.values().into()),
             ("groups", Value::List(groups.iter().copied().map(text).collect())),
         ];
-        let me = me.into_iter().map(|(key, value)| (key.to_owned(), Arc::new(value))).collect_map();
+        let me = me
+            .into_iter()
+            .map(|(key, value)| (key.to_owned(), Arc::new(value)))
+            .collect::<BTreeMap<_, _>>();
         let (vars, none, mut changes) = (Names::default(), Names::default(), Changes::new());
         let values = HostValues { groups, me, vars, changes: Changes::new(), none };
         for from in &self.overrides {

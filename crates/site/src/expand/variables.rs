@@ -18,7 +18,6 @@ use super::{Secret, Source};
 use crate::yaml::findings::Findings;
 use crate::yaml::tree::node::{Data, Entry, Key, Node};
 use crate::yaml::{expect, habits};
-use quorate_base::collections::CollectMap as _;
 use quorate_base::diag::{Diagnostic, Severity, Span, nearest};
 use quorate_template::{Dialect, Read};
 
@@ -117,7 +116,8 @@ impl Reader<'_> {
         let (subject, shape) = (format!("`{key}`"), "of names, or the path of a YAML file");
         let entries = root.and_then(|it| expect::owned_map(it, &subject, shape, &mut self.sink));
         let errors = findings.iter().filter(|it| it.is_error() && self.dialect == Dialect::Site3);
-        let errors = errors.map(|found| (found.span.start, found.clone())).collect_map();
+        let errors =
+            errors.map(|found| (found.span.start, found.clone())).collect::<BTreeMap<_, _>>();
         let mut taken = BTreeSet::new();
         let named = |entry| {
             let mistake = mistake_in(&entry, &errors, &mut taken);

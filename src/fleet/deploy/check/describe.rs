@@ -9,7 +9,6 @@ use super::Checked;
 use super::parts::{PLACE, Part};
 use crate::fleet::ask::plain;
 use crate::fleet::deploy::source::shown_path;
-use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::{HostName, ResourceId, shown, shown_up_to};
 use quorate_base::spec::{Fields, Value};
 use quorate_exchange::deploy::preview::{Difference, ResourceChange};
@@ -275,9 +274,8 @@ fn differing_files(inputs: &BTreeMap<String, Vec<u8>>, old: &str, new: &str) -> 
     let files = |directory: &str| {
         let prefix = format!("{}/", directory.trim_end_matches('/'));
         let below = inputs.range(prefix.clone()..);
-        let files: BTreeMap<&str, &Vec<u8>> = below
-            .map_while(|(path, bytes)| Some((path.strip_prefix(&prefix)?, bytes)))
-            .collect_map();
+        let files: BTreeMap<&str, &Vec<u8>> =
+            below.map_while(|(path, bytes)| Some((path.strip_prefix(&prefix)?, bytes))).collect();
         (directory.starts_with(PLACE) && !files.is_empty()).then_some(files)
     };
     let (old, new) = (files(old)?, files(new)?);

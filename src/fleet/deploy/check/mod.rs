@@ -29,7 +29,6 @@ use crate::fleet::CommandError;
 use crate::fleet::deploy::names;
 use crate::fleet::findings::{Findings, Mistake};
 use crate::fleet::known::{Known, read_directory};
-use quorate_base::collections::CollectMap as _;
 use quorate_base::diag::Diagnostic;
 use quorate_base::ident::{HostName, ResourceId, shown_up_to};
 use quorate_base::spec::{Fields, UndoWhen};
@@ -223,7 +222,7 @@ pub(crate) async fn check(
     let follows = known.hosts.iter().filter(|(_, host)| host.follows());
     let hosts: Vec<HostName> = follows.map(|(host, _)| host.clone()).collect();
     let switches = hosts.iter().map(|host| (host, switch(known, &change, host)));
-    let switches: BTreeMap<&HostName, Switch> = switches.collect_map();
+    let switches: BTreeMap<&HostName, Switch> = switches.collect();
     let new = change.new.map(|(id, source)| {
         let users = Vec::from_iter(hosts.iter().filter(|host| switches[host].after == Some(id)));
         (id, Parts::of(source.directory.clone(), Some(&source.path), &hosts, &users, known))
@@ -244,7 +243,7 @@ pub(crate) async fn check(
         }
     }
 
-    let mut deploys: BTreeMap<u64, Parts> = new.into_iter().collect_map();
+    let mut deploys: BTreeMap<u64, Parts> = new.into_iter().collect();
     let (mut unreadable, mut damaged) = (String::new(), BTreeSet::new());
     for (id, users) in users {
         if deploys.contains_key(&id) {
@@ -331,7 +330,8 @@ fn compare(
     let part = |id: Option<u64>, host| deploys.get(&id?)?.of_host(host);
     let program = |id, host| part(id, host).and_then(|it| it.program.clone()).unwrap_or_default();
     let (site, exports) = (known.site.clone(), known.exports.clone());
-    let inputs = deploys.values().flat_map(|parts| parts.inputs.clone()).collect_map();
+    let inputs =
+        deploys.values().flat_map(|parts| parts.inputs.clone()).collect::<BTreeMap<_, _>>();
     let mut scene = Scene { site, exports, inputs, ..Scene::default() };
     let (mut checked, mut found) = (Checked::default(), Findings::default());
     let mut emptied = Vec::new();

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use super::parts::Part;
-use quorate_base::collections::OrderBy as _;
 use quorate_base::ident::{ResourceId, shown};
 use quorate_base::spec::{UndoWhen, Value};
 use quorate_exchange::deploy::preview::{Difference, ResourceChange};
@@ -132,5 +131,5 @@ pub(super) fn merge(changes: &mut Vec<ResourceChange>, fates: Vec<ResourceChange
         }
     }
     changes.extend(more);
-    changes.order_by(|left, right| left.id.cmp(&right.id));
+    changes.sort_by(|left, right| left.id.cmp(&right.id));
 }

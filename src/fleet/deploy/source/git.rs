@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::shown_up_to;
 use quorate_exchange::deploy::Checkout;
 
@@ -47,7 +46,7 @@ pub(super) fn index(root: &Path) -> BTreeMap<String, Tracked> {
         };
         Some((path.to_owned(), tracked))
     };
-    listed.flatten().unwrap_or_default().split('\0').filter_map(one).collect_map()
+    listed.flatten().unwrap_or_default().split('\0').filter_map(one).collect()
 }
 
 /// The entries below `root` that git ignores. Git does not look into other repositories.

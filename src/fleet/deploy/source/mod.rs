@@ -15,7 +15,6 @@ pub(crate) use self::git::{checkout, lacks};
 use self::walk::{Entry, Listing};
 use crate::fleet::CommandError;
 use crate::fleet::deploy::{NOTHING_DEPLOYED, failed};
-use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::{HostName, counted, shown_up_to};
 use quorate_exchange::deploy::contents::{Gap, Unwanted};
 use quorate_exchange::deploy::{
@@ -57,8 +56,10 @@ impl Source {
         let key = identity.is_file().then(|| content(identity).ok()).flatten().unwrap_or_default();
         let is_key = |path: &&str| !key.is_empty() && self.directory.read(path) == Some(&key[..]);
         let copies = self.directory.paths().filter(is_key);
-        rejection(&copies.map(|path| (path.to_owned(), IS_KEY.to_owned())).collect_map())
-            .map_or(Ok(()), Err)
+        rejection(
+            &copies.map(|path| (path.to_owned(), IS_KEY.to_owned())).collect::<BTreeMap<_, _>>(),
+        )
+        .map_or(Ok(()), Err)
     }
 
     /// The graph files that are sites without errors, by name. Their input files are not checked.

@@ -12,7 +12,6 @@ use crate::etcd::database::Database;
 use crate::etcd::snapshot::{self, Check, Origin, RESERVE, Snapshot};
 use crate::runtime::{Context, now_seconds};
 use crate::topology::status::Role;
-use quorate_base::collections::OrderBy as _;
 use quorate_base::ident::counted;
 use quorate_base::text;
 
@@ -126,7 +125,7 @@ pub(in crate::runtime) async fn save_from_any(
 ) -> Result<Snapshot, String> {
     let view = agent.status.borrow().cluster.clone().unwrap_or_default();
     let mut voters: Vec<_> = view.voters().filter(|one| one.answers).collect();
-    voters.order_by_key(|one| (one.host != agent.host, one.leader));
+    voters.sort_by_key(|one| (one.host != agent.host, one.leader));
     let urls = voters.iter().filter_map(|one| one.client.first());
     let mut last = "no voter answers".to_owned();
     for url in urls {

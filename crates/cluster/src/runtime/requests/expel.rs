@@ -1,6 +1,6 @@
 //! Revokes the certificates of a host, immediately and permanently, and ends tokens.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::Operator;
 use crate::leader::writes::SWEEP;
@@ -11,7 +11,6 @@ use crate::records::keys::{
 use crate::runtime::tls::signature;
 use crate::runtime::{Context, now_seconds};
 use crate::tls::token::TokenRecord;
-use quorate_base::collections::CollectMap as _;
 use quorate_base::store::host_settings::HostSettings;
 use quorate_base::store::{Entry, Op, Store, StoreError, Txn};
 
@@ -103,7 +102,7 @@ pub(in crate::runtime) async fn revoke(agent: &Context, host: &str) -> Result<Re
     let (own, had_key) = keys_of(agent, host).await.map_err(|why| why.to_string())?;
 
     // A login can create another one until its own revocation is stored.
-    let mut open = own.iter().map(|key| (key.clone(), host.to_owned())).collect_map();
+    let mut open = own.iter().map(|key| (key.clone(), host.to_owned())).collect::<BTreeMap<_, _>>();
     let mut done = BTreeSet::new();
     while !open.is_empty() {
         let put = |(key, name): (&String, &String)| {

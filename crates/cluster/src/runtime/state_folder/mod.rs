@@ -20,7 +20,6 @@ use crate::startup::DataOwner;
 use crate::state_folder::StateIdentity;
 use crate::topology::last_members::{self, KnownMember};
 use crate::{StartError, is_disk_full};
-use quorate_base::collections::OrderBy as _;
 use quorate_base::ident::HostName;
 use quorate_base::state_file::write_durably;
 
@@ -315,7 +314,7 @@ impl StateFolder {
         let all: Vec<PathBuf> =
             fs::read_dir(&archive)?.map(|e| e.map(|e| e.path())).collect::<io::Result<_>>()?;
         let mut kept: Vec<PathBuf> = all.into_iter().filter(|path| is_automatic(path)).collect();
-        kept.order_by_key(|path| (!path.to_string_lossy().ends_with("-failed"), path.clone()));
+        kept.sort_by_key(|path| (!path.to_string_lossy().ends_with("-failed"), path.clone()));
         let surplus = kept.len().saturating_sub(ARCHIVES_KEPT);
         kept.into_iter().take(surplus).try_for_each(fs::remove_dir_all)
     }

@@ -17,7 +17,6 @@ use crate::tls::Secret;
 use crate::tls::lifetime::{AUTHORITY, Validity};
 use crate::tls::succession::{self, AuthorityRecord, CONFIRMED, Stage, Step, Trust, View};
 use crate::tls::token::digest;
-use quorate_base::collections::{CollectMap as _, OrderBy as _};
 use quorate_base::state_file::write_durably;
 use quorate_base::store::retry::Backoff;
 use quorate_base::store::{Op, Store, Txn};
@@ -102,7 +101,7 @@ async fn keep_up(agent: &Context) -> Result<(), String> {
         }
         // The new CA now issues the certificates. Put it first in the list, because new join tokens
         // refer to the first CA.
-        trusted.order_by_key(|one| one.0 != new);
+        trusted.sort_by_key(|one| one.0 != new);
         tls.note_replaced(&trusted[1..])?;
         tls.trust(&trusted)?;
         if issuer(&tls.material().ok_or("this host has no certificate")?)? != new {
@@ -309,8 +308,7 @@ async fn view(agent: &Context, record: Option<AuthorityRecord>) -> Result<View, 
         let record: HostRecord = keys::read(&entry.value)?;
         Some((PerHost::Host.host(&entry.key)?, record.trust))
     };
-    let hosts: BTreeMap<String, Option<Trust>> =
-        hosts.entries.iter().filter_map(host).collect_map();
+    let hosts: BTreeMap<String, Option<Trust>> = hosts.entries.iter().filter_map(host).collect();
     let waiting = succession::waiting(record.stage, &digest_of(&record.certificate)?, &hosts);
     let status = agent.status.borrow().cluster.clone().unwrap_or_default();
     let needs_restart =

@@ -14,7 +14,6 @@ use crate::etcd_store::EtcdStore;
 use crate::member_id::parse_id;
 use crate::topology::Topology;
 use crate::topology::records::Records;
-use quorate_base::collections::CollectMap as _;
 use quorate_base::store::retry::Backoff;
 use quorate_base::store::{Store, StoreError};
 
@@ -80,7 +79,7 @@ pub(super) async fn member_statuses(agent: &Context) -> BTreeMap<String, MemberS
         let ours = status.member == id && expected.is_none_or(|cluster| cluster == status.cluster);
         ours.then(|| (member.id.clone(), status))
     });
-    join_all(asked).await.into_iter().flatten().collect_map()
+    join_all(asked).await.into_iter().flatten().collect()
 }
 
 /// Reads the state of the cluster through the local etcd. Returns `None` if the cluster has no

@@ -12,7 +12,6 @@ use crate::exchange::records::record::{
     Seal, Sealed, json_fields, labels_of_json, labels_to_json, values,
 };
 use crate::exchange::{Address, Content, DEFAULT_CHANNEL, Export, HostInfo};
-use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::HostName;
 use quorate_base::spec::HostSelector;
 
@@ -135,7 +134,10 @@ pub fn parse(text: &str) -> Result<ExportsDocument, String> {
             (None, Ok(open)) => match one.sealed {
                 None => Content::Fields(open),
                 Some(Names { fields, to }) => {
-                    let keys = to.into_iter().map(|host| (host, String::new())).collect_map();
+                    let keys = to
+                        .into_iter()
+                        .map(|host| (host, String::new()))
+                        .collect::<BTreeMap<_, _>>();
                     let (seal, bytes) = (Seal { fields, keys }, String::new());
                     Content::Sealed(Arc::new(Sealed { open, seal, bytes }))
                 }

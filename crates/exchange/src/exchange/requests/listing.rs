@@ -13,7 +13,6 @@ use crate::exchange::records::record::{self, Body, SEALED, json_fields};
 use crate::exchange::sealing::Keys;
 use crate::exchange::site::policy::{self, Policy, Ruling};
 use crate::exchange::{Address, Content};
-use quorate_base::collections::{CollectMap as _, OrderBy as _};
 use quorate_base::facts::{self, FactsRecord};
 use quorate_base::ident::{HostName, encode_segment};
 use quorate_base::spec::HostSelector;
@@ -211,7 +210,7 @@ pub fn add_facts(rows: &mut [HostRow], stored: &Snapshot) {
     let records = stored.entries.iter().filter_map(|entry| {
         Some((facts::host_of(&entry.key)?.to_string(), FactsRecord::decode(&entry.value)?))
     });
-    let records: BTreeMap<String, FactsRecord> = records.collect_map();
+    let records: BTreeMap<String, FactsRecord> = records.collect();
     for row in rows.iter_mut().filter(|row| !row.decommissioned) {
         if let Some(FactsRecord { language, facts, .. }) = records.get(&row.host) {
             (row.language, row.facts) = (Some(*language), Some(facts.to_json()));
@@ -286,7 +285,7 @@ pub fn list(parts: &StoredSite, wanted: ListFilter<'_>) -> Listing {
             missing_body: decoded.body.filter(|_| in_full),
         });
     }
-    rows.order_by(|a, b| {
+    rows.sort_by(|a, b| {
         (&a.from, &a.kind, &a.name, &a.channel).cmp(&(&b.from, &b.kind, &b.name, &b.channel))
     });
     Listing { revision: parts.records.revision, rows }

@@ -10,7 +10,6 @@ use crate::exchange::records::host::Publisher;
 use crate::exchange::records::keys::{self, Key};
 use crate::exchange::records::record;
 use crate::exchange::records::set_sum::Sum;
-use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::HostName;
 use quorate_base::store::{Compare, Entry, Op, Snapshot, Txn};
 
@@ -104,7 +103,8 @@ fn closing(parts: &StoredSite, host: &HostName, gone: &BTreeSet<&str>) -> Option
     let op = match count {
         0 => Op::Delete { key },
         _ => {
-            let sets = sums.into_iter().map(|(slot, sum)| (slot, sum.text())).collect_map();
+            let sets =
+                sums.into_iter().map(|(slot, sum)| (slot, sum.text())).collect::<BTreeMap<_, _>>();
             let value = publisher.with_sets(count, sets).encode();
             Op::Put { key, value, lease: None }
         }

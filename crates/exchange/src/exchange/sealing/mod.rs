@@ -22,7 +22,6 @@ use super::records::record::{
     About, HOSTS_MAX, SEALED, Seal, Sealed, digest_of, fields_json, fields_of, shown,
 };
 use super::{Address, Export, ReasonCode};
-use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::{HostName, counted};
 use quorate_base::seal::{PrivateKey, PublicKey, SealedData};
 use quorate_base::spec::{Fields, HostSelector, Value};
@@ -166,7 +165,10 @@ impl Sealer<'_> {
             let why = without_keys(&missing);
             sealed.left_out = Some(format!("XE06 {id} reaches only the other hosts: {why}"));
         }
-        let keys = keys.into_iter().map(|(host, key)| (host, BASE64.encode(key))).collect_map();
+        let keys = keys
+            .into_iter()
+            .map(|(host, key)| (host, BASE64.encode(key)))
+            .collect::<BTreeMap<_, _>>();
         sealed.fields.insert(SEALED, Value::Str(BASE64.encode(bytes)));
         sealed.sealing = Sealing::Done(Seal { fields: names.clone(), keys });
         Ok(sealed)

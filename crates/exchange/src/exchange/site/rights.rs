@@ -11,7 +11,6 @@ use super::policy::{self, Judge, Policy};
 use crate::exchange::records::keys;
 use crate::exchange::requests::listing::StoredSite;
 use crate::exchange::{DEFAULT_CHANNEL, ExportTopic};
-use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::{HostName, shown};
 use quorate_base::store::host_settings::{self, HostSettings};
 use quorate_resources::kind::{self, Power};
@@ -114,7 +113,7 @@ pub fn slots(
         .filter_map(|entry| {
             Some((host_settings::host_of(&entry.key)?, HostSettings::in_effect(&entry.value)?))
         })
-        .collect_map();
+        .collect::<BTreeMap<_, _>>();
     let of_host = |host: &HostName| {
         let said = said.get(host).cloned().unwrap_or_default();
         let mut slots = BTreeSet::new();
@@ -128,7 +127,7 @@ pub fn slots(
         }
         (host.clone(), slots)
     };
-    hosts.iter().map(of_host).collect_map()
+    hosts.iter().map(of_host).collect()
 }
 
 #[cfg(test)]

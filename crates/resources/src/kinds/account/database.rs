@@ -4,8 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use quorate_base::collections::CollectMap as _;
-
 pub(super) const PASSWD: &str = "/etc/passwd";
 pub(super) const GROUP: &str = "/etc/group";
 pub(super) const SHADOW: &str = "/etc/shadow";
@@ -102,5 +100,5 @@ fn table<T>(text: &str, row: impl Fn(&[&str]) -> Option<T>) -> BTreeMap<String, 
         Some(((*name).to_owned(), row(rest)?))
     };
     // A later entry replaces an earlier one, so read the lines backwards.
-    text.lines().rev().filter(|line| !line.starts_with('#')).filter_map(entry).collect_map()
+    text.lines().rev().filter(|line| !line.starts_with('#')).filter_map(entry).collect()
 }

@@ -15,7 +15,6 @@ use crate::kinds::edit::Edit;
 use crate::kinds::lines;
 use crate::kinds::setting::split_mark;
 use crate::machine::line_end;
-use quorate_base::collections::OrderBy as _;
 
 /// The declaration of a `line` resource.
 #[derive(Clone, Debug)]
@@ -192,7 +191,7 @@ impl Wanted {
                 break;
             }
         }
-        splices.order_by_key(|splice| splice.old.start);
+        splices.sort_by_key(|splice| splice.old.start);
         Ok(splices)
     }
 

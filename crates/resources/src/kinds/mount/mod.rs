@@ -25,7 +25,6 @@ use crate::kind::{
     Outcome, Pace, Power, Relations, Resource, Source, Watch,
 };
 use crate::machine::kernel_file::Changes;
-use quorate_base::collections::OrderBy as _;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 
@@ -157,7 +156,7 @@ fn read_options(reader: &mut Reader<'_>) -> Vec<String> {
         reader.refuse("options", format!("the option {name:?} {problem}"), help);
     }
     // These imply options such as `noexec`, which only a later option can override.
-    options.order_by_key(|option| !["user", "users", "owner", "group"].contains(&option.as_str()));
+    options.sort_by_key(|option| !["user", "users", "owner", "group"].contains(&option.as_str()));
     options
 }
 

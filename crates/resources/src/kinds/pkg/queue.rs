@@ -16,7 +16,6 @@ use super::goal::Goal;
 use super::manager::Manager;
 use super::{lists, locks, transaction};
 use crate::kind::{Context, Name, Outcome};
-use quorate_base::collections::OrderBy as _;
 
 /// How long the first run of a batch waits for others.
 const GATHER: Duration = Duration::from_millis(20);
@@ -144,7 +143,7 @@ fn next_batch() -> Option<Vec<Request>> {
         None => vec![queue.requests.remove(0)],
         key => queue.requests.extract_if(.., |request| request.batch_key() == key).collect(),
     };
-    batch.order_by(|left, right| left.goal.name.cmp(&right.goal.name));
+    batch.sort_by(|left, right| left.goal.name.cmp(&right.goal.name));
     Some(batch)
 }
 

@@ -21,7 +21,6 @@ use crate::ledger::{
     Stage, Undo, UndoHarm,
 };
 use crate::machine::atomic_write::blocking;
-use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::{ResourceId, listed};
 use quorate_base::spec::{Fields, Value};
 
@@ -53,7 +52,7 @@ pub(crate) fn owners<'p>(paths: impl Iterator<Item = &'p str>) -> BTreeMap<Strin
         return BTreeMap::new();
     };
     let found = manager.files(&|path| paths.contains_key(merged(path))).into_iter();
-    found.map(|(path, package)| (paths[merged(&path)].to_owned(), package)).collect_map()
+    found.map(|(path, package)| (paths[merged(&path)].to_owned(), package)).collect()
 }
 
 /// Whether the package is an ssh server, or sudo.
@@ -220,7 +219,9 @@ fn rejections(goals: &[Goal], dry_run: bool) -> Result<BTreeMap<String, String>,
     let rejected =
         review(manager, &Vec::from_iter(&open), &database, dry_run)?.rejected.into_iter();
     let text = |(Rejection::Unknown(why) | Rejection::Refused(why))| why;
-    Ok(rejected.map(|(name, rejection)| (name.to_owned(), text(rejection))).collect_map())
+    Ok(rejected
+        .map(|(name, rejection)| (name.to_owned(), text(rejection)))
+        .collect::<BTreeMap<_, _>>())
 }
 
 /// The goal that gives an installed package the version of its entry.

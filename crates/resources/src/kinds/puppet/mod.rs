@@ -12,6 +12,7 @@ pub(crate) mod native;
 mod process;
 mod worker;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -22,7 +23,6 @@ pub use self::worker::{Exports, Recheck, Worker};
 use crate::kind::{
     Conduct, Context, FieldDef, FieldError, Harm, Kind, Outcome, Power, Resource, Watch, str_field,
 };
-use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::{NAME_BYTES_MAX, ResourceId, shown_up_to};
 use quorate_base::spec::{Fields, Value};
 
@@ -92,7 +92,8 @@ pub(crate) fn texts<'a>(all: impl IntoIterator<Item = (&'static str, &'a str)>) 
 /// The value of the field [`TWIN`].
 pub(crate) fn twin_field(declared: &catalog::Declared) -> Option<Value> {
     let (kind, name, fields) = declared.twin.clone()?;
-    let fields = fields.into_iter().map(|(name, text)| (name, Value::Str(text))).collect_map();
+    let fields =
+        fields.into_iter().map(|(name, text)| (name, Value::Str(text))).collect::<BTreeMap<_, _>>();
     Some(Value::List(vec![Value::Str(kind), Value::Str(name), Value::Map(fields)]))
 }
 

@@ -14,7 +14,6 @@ use crate::kind::VALIDATE;
 use crate::kinds::validate::set_of;
 use crate::ledger::{self, Fate, Hindrance, Obstacles, Reason, Refusal, Room};
 use crate::undo::steps::{AtPath, Paths};
-use quorate_base::collections::OrderBy as _;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Value};
 
@@ -200,7 +199,7 @@ impl<'a> Order<'a> {
         let contested =
             contenders.iter().filter_map(|(room, all)| Some((room, occupied.get(room)?, all)));
         let mut contested: Vec<_> = contested.collect();
-        contested.order_by_key(|(room, ..)| *room);
+        contested.sort_by_key(|(room, ..)| *room);
 
         let (mut waits, mut clears) = (Edges::new(), Edges::new());
         for (number, (room, steps, vertices)) in contested.into_iter().enumerate() {

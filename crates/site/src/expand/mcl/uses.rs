@@ -9,7 +9,6 @@ use super::items::{self, Built, Kept};
 use super::world::{HostWorld, Seen};
 use crate::expand::fill::{self, Context, Expanded, Item, Made};
 use crate::mcl::{Answer, Query};
-use quorate_base::collections::CollectMap as _;
 use quorate_base::diag::{Diagnostic, Sources, Span};
 use quorate_template::Work;
 
@@ -87,7 +86,7 @@ impl Uses {
     pub fn inherit(&mut self, old: &Uses) {
         let visited = old.all.values().filter(|it| it.is_visited);
         let result = |it: &Use| Some((it.name.clone(), it.good.clone()?));
-        self.inherited = visited.filter_map(result).collect_map();
+        self.inherited = visited.filter_map(result).collect::<BTreeMap<_, _>>();
     }
 
     /// Whether a use waits for its first result, although it had one in the replaced site.
@@ -144,8 +143,9 @@ impl Uses {
             {
                 let commands =
                     one.seen.queries.iter().filter(|(query, _)| matches!(query, Query::Command(_)));
-                let commands =
-                    commands.map(|(query, (name, _))| (query.clone(), name.clone())).collect_map();
+                let commands = commands
+                    .map(|(query, (name, _))| (query.clone(), name.clone()))
+                    .collect::<BTreeMap<_, _>>();
                 one.good = Some(Good { result: new.clone(), version: one.version, commands });
                 self.inherited.remove(&one.name);
             }

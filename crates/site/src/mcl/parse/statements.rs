@@ -10,7 +10,6 @@ use crate::mcl::syntax::{
     BlockId, Body, End, Entry, Expr, Import, Key, Resource, STAR, Set, Setting, Statement,
 };
 use crate::yaml::findings::FOUND_MAX;
-use quorate_base::collections::CollectMap as _;
 use quorate_base::diag::Diagnostic;
 
 impl Parser<'_> {
@@ -98,8 +97,7 @@ impl Parser<'_> {
             self.tree.blocks[block].definitions.iter().map(|id| (*id, &self.tree.definitions[*id]));
         let classes = all.filter(|(_, it)| it.set == Set::Class && it.block == block);
         let classes: Vec<_> = classes.map(|(id, it)| (it.name.clone(), id)).collect();
-        let by_name: BTreeMap<&str, _> =
-            classes.iter().map(|(name, id)| (&**name, *id)).collect_map();
+        let by_name: BTreeMap<&str, _> = classes.iter().map(|(name, id)| (&**name, *id)).collect();
         let mut filled = BTreeSet::new();
         for (name, id) in &classes {
             let Some((outer, rest)) = name.split_once(':') else { continue };

@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use crate::yaml::findings::Findings;
 use crate::yaml::tree::node::{Data, Entry, Node};
 use crate::yaml::{expect, scalar};
-use quorate_base::collections::CollectMap as _;
 use quorate_base::diag::{Diagnostic, suggest};
 use quorate_base::ident::HostName;
 use quorate_base::spec::HostSelector;
@@ -49,7 +48,7 @@ pub(crate) fn hosts(lead: &str, value: &Node, sink: &mut Findings) -> Option<Hos
                 return refuse_form(lead, "one key, `labels`", value, sink);
             }
             let tests = labels(lead, value, sink)?;
-            let tests: BTreeMap<String, LabelTest> = tests.into_iter().collect_map();
+            let tests: BTreeMap<String, LabelTest> = tests.into_iter().collect();
             Some(HostSelector::Labels(tests))
         }
     }

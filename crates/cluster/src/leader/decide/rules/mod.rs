@@ -5,7 +5,6 @@ use std::cmp::Reverse;
 
 use super::{Action, DecisionInput, Learner, RemovalReason, Voter};
 use crate::quorum::Votes;
-use quorate_base::collections::OrderBy as _;
 
 /// Tries the rules in order, and returns the first change that a rule selects.
 pub(super) fn next(seen: &DecisionInput) -> Option<Action> {
@@ -39,7 +38,7 @@ fn leaving(seen: &DecisionInput) -> Option<Action> {
     // Voters that are down are removed first: they do not help the quorum, and may block other
     // removals. The leader is removed last. This way, the leadership moves only once, and never to
     // a host that is also leaving.
-    leavers.order_by_key(|v| (v.up, v.id == seen.leader, v.id));
+    leavers.sort_by_key(|v| (v.up, v.id == seen.leader, v.id));
     if seen.voters.len() <= seen.target()
         && let Some(promote) = promote_if_possible(seen)
     {
@@ -112,7 +111,7 @@ fn shrink(seen: &DecisionInput) -> Option<Action> {
 /// with another member. In a tie, the newest voter comes first.
 pub(super) fn victims(seen: &DecisionInput) -> Vec<&Voter> {
     let mut order: Vec<&Voter> = seen.voters.iter().collect();
-    order.order_by_key(|v| {
+    order.sort_by_key(|v| {
         let alone = seen.in_zone(v.zone.as_ref()) < 2;
         (v.up, !v.dead, v.id == seen.leader, alone, Reverse((v.joined, v.id)))
     });

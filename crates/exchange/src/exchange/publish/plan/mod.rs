@@ -21,7 +21,6 @@ use crate::exchange::records::record::{
 use crate::exchange::records::set_sum::Sum;
 use crate::exchange::site::rights::MissingRight;
 use crate::exchange::{Address, ExportTopic};
-use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::{HostName, NAME_BYTES_MAX};
 use quorate_base::spec::{Fields, HostSelector, Value};
 use quorate_base::store::{Compare, Op, Txn};
@@ -216,7 +215,7 @@ pub fn plan(
     }
     set.deletes =
         gone.into_iter().map(|address| Op::Delete { key: keys::record(address) }).collect();
-    let sets = sums.into_iter().map(|(slot, sum)| (slot, sum.text())).collect_map();
+    let sets = sums.into_iter().map(|(slot, sum)| (slot, sum.text())).collect::<BTreeMap<_, _>>();
     let publisher = Publisher::new(session, writer.generation).with_sets(exports, sets).encode();
     let (put, deleted) = (set.puts.len(), set.deletes.len());
     let garbage = writer.garbage(me, &named);

@@ -14,7 +14,6 @@ use serde_json::Value as Json;
 use sha2::{Digest, Sha256};
 
 use crate::exchange::Content;
-use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::HostName;
 pub use quorate_base::ident::shown;
 pub use quorate_base::spec::rule::Lifetime as Life;
@@ -140,7 +139,7 @@ fn wire(value: &Value) -> Wire<'_> {
 pub(super) fn wire_fields<'a>(
     fields: impl IntoIterator<Item = (&'a str, &'a Value)>,
 ) -> BTreeMap<&'a str, Wire<'a>> {
-    fields.into_iter().map(|(name, value)| (name, wire(value))).collect_map()
+    fields.into_iter().map(|(name, value)| (name, wire(value))).collect()
 }
 
 pub(super) fn json(value: &impl Serialize) -> Vec<u8> {
@@ -659,7 +658,7 @@ pub(crate) fn to_wire(to: &HostSelector) -> To {
                     };
                     (key.clone(), label)
                 })
-                .collect_map(),
+                .collect::<BTreeMap<_, _>>(),
         ),
     }
 }
