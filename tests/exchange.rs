@@ -252,7 +252,7 @@ fn published(kind: &str, name: &str, content: &str) -> WantedExport {
 
 /// A host that collects exports of these kinds.
 fn collector(store: Arc<Counted>, folder: &Path, name: &str, kinds: &[&str]) -> ExchangeTasks {
-    let rule = |kind: &&str| CollectRule::Legacy {
+    let rule = |kind: &&str| CollectRule::Mgmt {
         kind: (*kind).to_owned(),
         pattern: None,
         span: Default::default(),

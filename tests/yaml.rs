@@ -79,7 +79,7 @@ fn answer(path: &Path) -> String {
     }
     for rule in &program.collect {
         match rule {
-            quorate_template::CollectRule::Legacy { kind, pattern, .. } => {
+            quorate_template::CollectRule::Mgmt { kind, pattern, .. } => {
                 writeln!(out, "collect {kind} {pattern:?}").expect("it does");
             }
             quorate_template::CollectRule::Full(rule) => {

@@ -37,7 +37,6 @@ mod hidden;
 mod host;
 mod inventory;
 mod jobs;
-mod legacy;
 mod listen;
 mod listing;
 mod lock;
@@ -46,6 +45,7 @@ mod man;
 mod mcl;
 mod message_codes;
 mod mgmt;
+mod mgmt_syntax;
 mod new;
 mod outcome;
 mod overruled;
@@ -219,7 +219,7 @@ fn dispatch(args: Vec<OsString>) -> CommandResult {
     if args.get(1).is_some_and(|first| first == "run") {
         fallback::begin();
     }
-    if let Some(answer) = legacy::suggest_current_syntax(&args) {
+    if let Some(answer) = mgmt_syntax::suggest_current_syntax(&args) {
         tell(format_args!("{answer}\n"));
         return Ok(Completed::default().with_code(EXIT_USAGE));
     }

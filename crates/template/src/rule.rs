@@ -15,7 +15,7 @@ use quorate_base::spec::{HostSelector, Meta, Value};
 pub enum CollectRule {
     /// A rule in the format of mgmt, `{kind, pattern}`. It selects every export of the kind.
     /// Despite its name, `pattern` is not a filter: it sets the target directory of a `file`.
-    Legacy {
+    Mgmt {
         /// The resource kind that the rule selects.
         kind: String,
         /// The directory for collected files, with a trailing slash. It replaces the directory in
@@ -32,7 +32,7 @@ impl CollectRule {
     /// Whether the rule may select exports of this kind.
     pub fn takes(&self, kind: &str) -> bool {
         match self {
-            CollectRule::Legacy { kind: own, .. } => own == kind,
+            CollectRule::Mgmt { kind: own, .. } => own == kind,
             CollectRule::Full(rule) => match &rule.gather {
                 Some(gather) => gather.id.kind() == kind,
                 None => rule.kinds.iter().any(|own| own == kind),

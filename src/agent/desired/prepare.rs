@@ -154,7 +154,7 @@ impl Inputs {
     pub(super) fn interest(&self, mut rules: Vec<CollectRule>) -> Interest {
         for kind in self.listed_kinds() {
             let kind = kind.to_owned();
-            rules.push(CollectRule::Legacy { kind, pattern: None, span: Span::default() });
+            rules.push(CollectRule::Mgmt { kind, pattern: None, span: Span::default() });
         }
         Interest::of(&rules, self.me.clone())
     }

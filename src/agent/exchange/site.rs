@@ -207,7 +207,7 @@ pub(crate) fn keep_permissions(requests: SiteRequests, mut is_voter: watch::Rece
 pub(crate) fn depends_on_labels(program: &Program) -> bool {
     let by_label = |hosts: &HostSelector| matches!(hosts, HostSelector::Labels(_));
     let rule = |one: &CollectRule| match one {
-        CollectRule::Legacy { .. } => false,
+        CollectRule::Mgmt { .. } => false,
         CollectRule::Full(rule) => rule.hosts.as_ref().is_some_and(by_label),
     };
     let mut resources = program.resources.iter();

@@ -150,7 +150,7 @@ fn published(name: &str, content: &str) -> WantedExport {
 /// Returns the subscriptions of the host `name`. The host has one collect rule for each resource
 /// kind in `kinds`.
 fn interest(name: &str, kinds: &[&str]) -> Interest {
-    let rule = |kind: &&str| CollectRule::Legacy {
+    let rule = |kind: &&str| CollectRule::Mgmt {
         kind: (*kind).to_owned(),
         pattern: None,
         span: Default::default(),

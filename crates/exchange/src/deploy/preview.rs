@@ -194,7 +194,7 @@ impl<'s> Preview<'s> {
         let (_, Omitted { problems, gather_failures, held, is_blocked }) = new?;
         let limits_drops = |rule: &CollectRule| match rule {
             CollectRule::Full(rule) => rule.expect.max_drop.is_some(),
-            CollectRule::Legacy { .. } => false,
+            CollectRule::Mgmt { .. } => false,
         };
         // The result of a guard depends on what the host has collected before.
         if held > 0 || is_blocked || self.interest(host).rules().iter().any(limits_drops) {

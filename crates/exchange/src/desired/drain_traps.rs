@@ -89,7 +89,7 @@ fn span_of(selecting: &SelectingRule, program: &Program) -> Option<Span> {
         return Some(rule.span);
     }
     program.collect.iter().find_map(|rule| match rule {
-        CollectRule::Legacy { kind, span, .. } if *kind == selecting.export.address.kind => {
+        CollectRule::Mgmt { kind, span, .. } if *kind == selecting.export.address.kind => {
             Some(*span)
         }
         _ => None,

@@ -107,7 +107,7 @@ impl Request {
         for rule in rules {
             let rule = match rule {
                 CollectRule::Full(rule) => rule,
-                CollectRule::Legacy { kind, .. } => {
+                CollectRule::Mgmt { kind, .. } => {
                     needs_purge |= is_meant(kind);
                     continue;
                 }

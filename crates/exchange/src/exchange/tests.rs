@@ -48,7 +48,7 @@ fn published(from: &str, exports: &[WantedExport]) -> Vec<Change> {
 }
 
 fn collected(roster: &Roster, pattern: Option<&str>) -> Collection {
-    let rule = CollectRule::Legacy {
+    let rule = CollectRule::Mgmt {
         kind: "file".to_owned(),
         pattern: pattern.map(str::to_owned),
         span: Span::default(),

@@ -267,7 +267,7 @@ impl Program {
     /// its `hosts` selector excludes this host.
     pub fn on_host(&self, host: &ThisHost) -> Cow<'_, Program> {
         let rule = |one: &CollectRule| match one {
-            CollectRule::Legacy { .. } => true,
+            CollectRule::Mgmt { .. } => true,
             CollectRule::Full(rule) => {
                 rule.hosts.as_ref().is_none_or(|hosts| is_among(hosts, &host.host, &host.labels))
             }
@@ -286,7 +286,7 @@ impl Program {
     pub fn full_rules(&self) -> impl Iterator<Item = &Arc<FullRule>> {
         self.collect.iter().filter_map(|rule| match rule {
             CollectRule::Full(rule) => Some(rule),
-            CollectRule::Legacy { .. } => None,
+            CollectRule::Mgmt { .. } => None,
         })
     }
 
@@ -307,7 +307,7 @@ impl Program {
     pub fn name_in_other_case(&self, host: &ThisHost) -> Option<&str> {
         let rules = self.collect.iter().filter_map(|one| match one {
             CollectRule::Full(rule) => rule.hosts.as_ref(),
-            CollectRule::Legacy { .. } => None,
+            CollectRule::Mgmt { .. } => None,
         });
         let lists = self.resources.iter().filter_map(|one| one.hosts.as_deref()).chain(rules);
         let own = host.host.as_str();

@@ -54,7 +54,7 @@ fn cluster_examples_export_one_file_and_collect_all() {
         let content = format!("i am f{big}, exported from host {big}\n");
         assert_eq!(export.fields.get("content"), Some(&Value::Str(content)));
         assert_eq!(program.resources[1].export, None);
-        let [CollectRule::Legacy { kind, pattern, .. }] = &program.collect[..] else {
+        let [CollectRule::Mgmt { kind, pattern, .. }] = &program.collect[..] else {
             panic!("there is one rule")
         };
         assert_eq!(

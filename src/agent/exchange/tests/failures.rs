@@ -316,7 +316,7 @@ async fn download_keeps_the_last_version_but_no_withdrawn_export() {
 fn recipient(site: &Site) -> ExchangeTasks {
     let exchange = site.start("h2", &[]);
     let me = ThisHost { key: exchange.key.clone(), ..ThisHost::new(host("h2")) };
-    let rule = CollectRule::Legacy { kind: "file".into(), pattern: None, span: Default::default() };
+    let rule = CollectRule::Mgmt { kind: "file".into(), pattern: None, span: Default::default() };
     exchange.follower.interest.send_replace(Some(Interest::of(&[rule], me)));
     exchange
 }

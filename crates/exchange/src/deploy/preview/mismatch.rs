@@ -66,7 +66,7 @@ fn rules(interest: &Interest) -> Vec<FullRule> {
     let span = Span::default();
     let full = |rule: &CollectRule| match rule {
         CollectRule::Full(rule) => FullRule { span, ..FullRule::clone(rule) },
-        CollectRule::Legacy { kind, .. } => FullRule::new(kind, vec![kind.clone()], span),
+        CollectRule::Mgmt { kind, .. } => FullRule::new(kind, vec![kind.clone()], span),
     };
     interest.rules().iter().map(full).collect()
 }

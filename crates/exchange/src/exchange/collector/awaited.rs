@@ -138,7 +138,7 @@ fn lost(context: &Context<'_>, rule: &Rule, export: &Export) -> Message {
     let host = &export.address.from;
     let left = match rule {
         Rule::Full(rule) => rule.declared.gather.as_ref().map(|gather| subject(&gather.id)),
-        Rule::Legacy(_) => None,
+        Rule::Mgmt(_) => None,
     };
     let text = format!(
         "{} stays as it is, because this host has no usable version of {name} from {host}. Wait \

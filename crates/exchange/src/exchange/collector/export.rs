@@ -147,7 +147,7 @@ pub(super) struct Candidate {
     pub(super) target: Option<PathBuf>,
     /// The directory that the resource's paths must stay inside.
     pub(super) within: Option<Arc<Path>>,
-    /// The rule that selected the export. `None` if the rule has the short legacy format, which
+    /// The rule that selected the export. `None` if the rule has the format of mgmt, which
     /// comes from the configuration tool mgmt.
     pub(super) rule: Option<Arc<CompiledRule>>,
     pub(super) revision: i64,

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::awaited::is_admitted;
 use super::export::{self, OfferedExport};
 use super::outcome::held;
-use super::{Candidate, CompiledRule, Context, Rule, Trace, legacy_rule, rule, trace};
+use super::{Candidate, CompiledRule, Context, Rule, Trace, mgmt_rule, rule, trace};
 use crate::exchange::site::policy::Ruling;
 use crate::exchange::{Address, Content, Export, HeldExport, ReasonCode};
 use quorate_base::spec::rule::Own;
@@ -334,10 +334,10 @@ impl Context<'_> {
                 continue;
             }
             match rule {
-                Rule::Legacy(rule) => {
+                Rule::Mgmt(rule) => {
                     trace.claimed = true;
                     trace.say(&format!("legacy {}", address.kind), "claimed");
-                    verdicts.push(match legacy_rule::take(rule, one) {
+                    verdicts.push(match mgmt_rule::take(rule, one) {
                         Ok(candidate) => Verdict::Taken(at, candidate),
                         Err(reason) => Verdict::Held(reason),
                     });

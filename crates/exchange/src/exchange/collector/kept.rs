@@ -72,7 +72,7 @@ impl Leftover {
         let kind = kind::find(made.id.kind())?;
         let gone = match rule {
             Rule::Full(rule) => rule.declared.gone,
-            Rule::Legacy(_) => Gone::Forget,
+            Rule::Mgmt(_) => Gone::Forget,
         };
         let id = made.id.clone();
         if gone == Gone::Freeze {
@@ -152,7 +152,7 @@ pub fn selecting_rules(input: Input<'_>) -> Vec<SelectingRule> {
                 export: Arc::clone(export),
                 rule: match rule {
                     Rule::Full(rule) => Some(Arc::clone(&rule.declared)),
-                    Rule::Legacy(_) => None,
+                    Rule::Mgmt(_) => None,
                 },
                 keeps: leftover.filter(|left| !left.is_below_purge).map(|left| left.cause),
             });

@@ -16,8 +16,8 @@
 //!
 //! The rules are checked in the order of the file, and the first rule that matches selects the
 //! export. If the matching rule has `last: false`, the following rules can select the export too.
-//! All legacy rules (in mgmt's format) for the same kind act as one rule. The combined rule takes
-//! the position of the first legacy rule for that kind. A bad export affects only its own resource.
+//! All short rules (in mgmt's format) for the same kind act as one rule. The combined rule takes
+//! the position of the first short rule for that kind. A bad export affects only its own resource.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,8 +45,8 @@ mod hold;
 mod identity;
 mod judgements;
 pub mod kept;
-mod legacy_rule;
 mod messages;
+mod mgmt_rule;
 mod occupied;
 mod order;
 pub mod outcome;
@@ -70,9 +70,9 @@ use self::former_rules::FormerRules;
 use self::hold::Holds;
 use self::judgements::{Judgements, Sorted};
 use self::kept::Leftovers;
-use self::legacy_rule::MergedRule;
 use self::messages::Message;
 pub use self::messages::Problems;
+use self::mgmt_rule::MergedRule;
 use self::occupied::Occupied;
 pub use self::outcome::GatherFailure;
 use self::outcome::{Collection, HeldExport, KeptHosts, ReasonCode};
@@ -349,7 +349,7 @@ impl Default for Rules {
 }
 
 enum Rule {
-    Legacy(MergedRule),
+    Mgmt(MergedRule),
     Full(Arc<CompiledRule>),
 }
 
@@ -357,7 +357,7 @@ impl Rules {
     /// Compiles `rules`. If `before` already has a compiled copy of a rule, that copy is reused.
     fn new(rules: &[CollectRule], policy: Arc<Result<Judge, String>>, before: &Rules) -> Self {
         let mut messages = Vec::new();
-        let mut legacy = legacy_rule::one_per_kind(rules, &mut messages);
+        let mut legacy = mgmt_rule::one_per_kind(rules, &mut messages);
         let compiled = |rule: &Arc<FullRule>| match before.full().find(|one| one.is_of(rule)) {
             Some(known) => Ok(Arc::clone(known)),
             None => CompiledRule::new(rule).map(Arc::new),
@@ -365,8 +365,8 @@ impl Rules {
         let mut all = Vec::new();
         for rule in rules {
             match rule {
-                CollectRule::Legacy { kind, .. } => {
-                    all.extend(legacy.remove(kind.as_str()).map(Rule::Legacy));
+                CollectRule::Mgmt { kind, .. } => {
+                    all.extend(legacy.remove(kind.as_str()).map(Rule::Mgmt));
                 }
                 CollectRule::Full(rule) => match compiled(rule) {
                     Ok(rule) => all.push(Rule::Full(rule)),
@@ -383,7 +383,7 @@ impl Rules {
     fn full(&self) -> impl Iterator<Item = &Arc<CompiledRule>> {
         self.all.iter().filter_map(|rule| match rule {
             Rule::Full(rule) => Some(rule),
-            Rule::Legacy(_) => None,
+            Rule::Mgmt(_) => None,
         })
     }
 
@@ -391,7 +391,7 @@ impl Rules {
     fn ask_as(&self, other: &Rules) -> bool {
         let same = |(one, other): (&Rule, &Rule)| match (one, other) {
             (Rule::Full(one), Rule::Full(other)) => Arc::ptr_eq(one, other),
-            (Rule::Legacy(one), Rule::Legacy(other)) => one == other,
+            (Rule::Mgmt(one), Rule::Mgmt(other)) => one == other,
             _ => false,
         };
         self.all.len() == other.all.len() && self.all.iter().zip(&other.all).all(same)
@@ -402,14 +402,14 @@ impl Rule {
     /// The name for `quorate collect accept`. A rule in the short form has the name of its kind.
     fn name(&self) -> Arc<str> {
         match self {
-            Rule::Legacy(rule) => rule.kind().into(),
+            Rule::Mgmt(rule) => rule.kind().into(),
             Rule::Full(rule) => Arc::clone(&rule.declared.id),
         }
     }
 
     fn covers(&self, channel: &str, kind: &str) -> bool {
         match self {
-            Rule::Legacy(rule) => channel == DEFAULT_CHANNEL && rule.takes(kind),
+            Rule::Mgmt(rule) => channel == DEFAULT_CHANNEL && rule.takes(kind),
             Rule::Full(rule) => {
                 let rule = &rule.declared;
                 let one = |all: &[String], it: &str| all.iter().any(|one| one == it);
@@ -420,7 +420,7 @@ impl Rule {
 
     fn listens_to(&self, channel: &str) -> bool {
         match self {
-            Rule::Legacy(_) => channel == DEFAULT_CHANNEL,
+            Rule::Mgmt(_) => channel == DEFAULT_CHANNEL,
             Rule::Full(rule) => rule.declared.channels.iter().any(|one| one == channel),
         }
     }

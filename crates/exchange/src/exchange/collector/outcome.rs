@@ -39,7 +39,7 @@ pub enum ReasonCode {
     Xc09,
     /// The rule is not valid.
     Xc10,
-    /// Several legacy rules (in mgmt's format) collect the same kind, but have different `pattern`
+    /// Several short rules (in mgmt's format) collect the same kind, but have different `pattern`
     /// values. Only the last pattern is used.
     Xc11,
     /// This agent does not know the kind or the record version.

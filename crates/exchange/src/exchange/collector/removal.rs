@@ -247,7 +247,7 @@ pub(super) fn pending(
 ) -> Vec<Collected> {
     let removing = rules.iter().filter_map(|rule| match rule {
         CollectRule::Full(rule) => removes(rule).then_some(&rule.id),
-        CollectRule::Legacy { .. } => None,
+        CollectRule::Mgmt { .. } => None,
     });
     let removing: Vec<_> = removing.collect();
     if removing.is_empty() {

@@ -1,4 +1,4 @@
-//! Applies a full (non-legacy) collect rule to one export. The rule first checks that the kind is
+//! Applies a full collect rule to one export. The rule first checks that the kind is
 //! allowed. It then renames the export, drops fields and sets fields. Finally, it checks the field
 //! types and the path. A risky field must also be permitted by the rule's `allow` list.
 

@@ -82,7 +82,7 @@ pub fn explain(input: Input<'_>, delays: &[RuleDelay]) -> Vec<Explained> {
                     Rule::Full(rule) => {
                         rule.declared.gather.as_ref().map(|gather| gather.id.clone())
                     }
-                    Rule::Legacy(_) => None,
+                    Rule::Mgmt(_) => None,
                 },
                 Verdict::Held(reason) | Verdict::Unselected(reason) => {
                     held.get_or_insert(reason.message);

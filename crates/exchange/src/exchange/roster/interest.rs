@@ -24,7 +24,7 @@ impl Interest {
     /// Creates the `Interest` of the host `me`. Rules that apply only to other hosts are left out.
     pub fn of(rules: &[CollectRule], me: ThisHost) -> Self {
         let here = |rule: &&CollectRule| match rule {
-            CollectRule::Legacy { .. } => true,
+            CollectRule::Mgmt { .. } => true,
             CollectRule::Full(rule) => {
                 let among = |hosts| is_among(hosts, &me.host, &me.labels);
                 rule.hosts.as_ref().is_none_or(among)
@@ -47,7 +47,7 @@ impl Interest {
     pub fn longest_wait(&self) -> Option<Duration> {
         let waits = self.rules.iter().filter_map(|rule| match rule {
             CollectRule::Full(rule) => rule.wait,
-            CollectRule::Legacy { .. } => None,
+            CollectRule::Mgmt { .. } => None,
         });
         waits.map(|wait| wait.max).max()
     }
@@ -57,7 +57,7 @@ impl Interest {
         let mut slots = BTreeSet::new();
         for rule in &*self.rules {
             match rule {
-                CollectRule::Legacy { kind, .. } => {
+                CollectRule::Mgmt { kind, .. } => {
                     slots.insert(ExportTopic::new(DEFAULT_CHANNEL, kind));
                 }
                 CollectRule::Full(rule) => slots.extend(rule.channels.iter().flat_map(|channel| {
@@ -73,7 +73,7 @@ impl Interest {
     /// rule might select the export.
     pub fn wanting(&self) -> Wanting {
         let full = |rule: &CollectRule| match rule {
-            CollectRule::Legacy { .. } => None,
+            CollectRule::Mgmt { .. } => None,
             CollectRule::Full(rule) => Some((
                 Arc::clone(rule),
                 Filter::of_rule(&rule.filter, rule.bindings.as_ref()).ok()?,
@@ -81,7 +81,7 @@ impl Interest {
         };
         let full: Vec<(Arc<FullRule>, Filter)> = self.rules.iter().filter_map(full).collect();
         let legacy = self.rules.iter().filter_map(|rule| match rule {
-            CollectRule::Legacy { kind, .. } => Some(kind.clone()),
+            CollectRule::Mgmt { kind, .. } => Some(kind.clone()),
             CollectRule::Full(_) => None,
         });
         let legacy: BTreeSet<String> = legacy.collect();

@@ -7,7 +7,7 @@ use quorate_template::{CollectRule, FullRule};
 fn rules(program: &Program) -> Vec<&FullRule> {
     let rules = program.collect.iter().filter_map(|rule| match rule {
         CollectRule::Full(rule) => Some(&**rule),
-        CollectRule::Legacy { .. } => None,
+        CollectRule::Mgmt { .. } => None,
     });
     rules.collect()
 }

@@ -1,4 +1,4 @@
-//! Reads the `collect` rules of a file. A rule has one of two forms. The short (legacy) form comes
+//! Reads the `collect` rules of a file. A rule has one of two forms. The short form comes
 //! from mgmt, and has only the keys `kind` and `pattern`. The full form has more keys, and is read
 //! by the submodule `rule`.
 
@@ -80,7 +80,7 @@ pub(crate) fn shadowed(rules: &[CollectRule], sink: &mut Findings) {
         }
         let takes_all = |kind: &String, channel: &String| {
             earlier.iter().find_map(|one| match one {
-                CollectRule::Legacy { kind: taken, .. } => (taken == kind && channel == "default")
+                CollectRule::Mgmt { kind: taken, .. } => (taken == kind && channel == "default")
                     .then(|| format!("the short-form rule for {kind}")),
                 CollectRule::Full(one) => {
                     let all = one.last
@@ -114,7 +114,7 @@ pub(crate) fn shadowed(rules: &[CollectRule], sink: &mut Findings) {
 fn superseded(rules: &[CollectRule], sink: &mut Findings) {
     let mut last: BTreeMap<&str, (&str, Span)> = BTreeMap::new();
     for rule in rules.iter().rev() {
-        let CollectRule::Legacy { kind, pattern: Some(pattern), span } = rule else { continue };
+        let CollectRule::Mgmt { kind, pattern: Some(pattern), span } = rule else { continue };
         let (wins, at) = *last.entry(kind).or_insert((pattern, *span));
         if wins != pattern {
             let message = format!(
@@ -157,7 +157,7 @@ fn one(kinds: &[&Kind], rule: &str, item: &Node, sink: &mut Findings) -> Option<
         let found = Diagnostic::warning(kind_span, message);
         sink.add(found.with_help("add `pattern: /DIRECTORY/`"));
     }
-    Some(CollectRule::Legacy { kind, pattern, span: kind_span })
+    Some(CollectRule::Mgmt { kind, pattern, span: kind_span })
 }
 
 fn check_kind(

@@ -16,7 +16,7 @@ mod each_kind;
 mod exporting;
 mod guards;
 mod large_lists;
-mod legacy_rules;
+mod mgmt_rules;
 mod model;
 mod order;
 mod over_time;

@@ -121,7 +121,7 @@ proptest! {
         });
         let rules: Vec<CollectRule> = patterns
             .iter()
-            .map(|pattern| CollectRule::Legacy {
+            .map(|pattern| CollectRule::Mgmt {
                 kind: "file".to_owned(),
                 pattern: pattern.clone(),
                 span: Default::default(),

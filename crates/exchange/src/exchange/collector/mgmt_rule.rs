@@ -1,7 +1,7 @@
-//! Legacy rules are `collect` rules in the format of the configuration tool mgmt. All legacy rules
+//! Short rules are `collect` rules in the format of the configuration tool mgmt. All short rules
 //! for one resource kind are merged into one rule. The merged rule uses the last non-empty
 //! `pattern` as its directory, and rejects paths outside that directory. Some kinds, such as
-//! `exec`, run programs or change the system. Unlike in mgmt, a legacy rule cannot collect those
+//! `exec`, run programs or change the system. Unlike in mgmt, a short rule cannot collect those
 //! kinds.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,7 +20,7 @@ use quorate_resources::kind::file::result_path;
 use quorate_resources::kind::value::mark_secret;
 use quorate_template::CollectRule;
 
-/// The result of merging all legacy rules that collect the same resource kind.
+/// The result of merging all short rules that collect the same resource kind.
 #[derive(PartialEq)]
 pub(super) struct MergedRule {
     kind: String,
@@ -40,7 +40,7 @@ impl MergedRule {
     }
 }
 
-/// Merges the legacy rules (`collect` rules in mgmt's format) into one rule per resource kind.
+/// Merges the short rules (`collect` rules in mgmt's format) into one rule per resource kind.
 /// Reports mistakes in the rules through `messages`.
 pub(super) fn one_per_kind<'a>(
     rules: &'a [CollectRule],
@@ -49,7 +49,7 @@ pub(super) fn one_per_kind<'a>(
     let mut merged: BTreeMap<&str, MergedRule> = BTreeMap::new();
     let mut overruled: BTreeSet<&str> = BTreeSet::new();
     for (at, rule) in rules.iter().enumerate() {
-        let CollectRule::Legacy { kind, pattern, .. } = rule else { continue };
+        let CollectRule::Mgmt { kind, pattern, .. } = rule else { continue };
         let pattern = pattern.clone().filter(|pattern| !pattern.is_empty());
         let wrong = pattern.as_deref().and_then(bad_pattern);
         if let Some(why) = wrong {
@@ -99,7 +99,7 @@ pub(super) fn take(rule: &MergedRule, one: &OfferedExport<'_>) -> Result<Candida
 }
 
 /// Builds the error for an export that can be collected only with explicit permission. A rule gives
-/// permission in its `allow` list. Legacy rules (in mgmt's format) have no such list, so they
+/// permission in its `allow` list. Short rules (in mgmt's format) have no such list, so they
 /// always reject the export.
 fn cannot_allow(what: &str, consent: Consent) -> (ReasonCode, String) {
     let word = consent.as_str();

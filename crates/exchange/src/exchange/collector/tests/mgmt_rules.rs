@@ -1,4 +1,4 @@
-//! Tests legacy rules, which are `collect` rules in the format of the mgmt tool. The tests check
+//! Tests short rules, which are `collect` rules in the format of the mgmt tool. The tests check
 //! which exports a rule selects, and that collected files get the same paths as in mgmt.
 
 use proptest::prelude::*;
@@ -37,11 +37,11 @@ fn export(from: &str, name: &str, pairs: &[(&str, &str)]) -> Arc<Export> {
 
 fn rule(kind: &str, pattern: &str) -> CollectRule {
     let pattern = Some(pattern.to_owned());
-    CollectRule::Legacy { kind: kind.to_owned(), pattern, span: Span::default() }
+    CollectRule::Mgmt { kind: kind.to_owned(), pattern, span: Span::default() }
 }
 
 fn plain(kind: &str) -> CollectRule {
-    CollectRule::Legacy { kind: kind.to_owned(), pattern: None, span: Span::default() }
+    CollectRule::Mgmt { kind: kind.to_owned(), pattern: None, span: Span::default() }
 }
 
 fn spec(name: &str, pairs: &[(&str, &str)], export: Option<Marked>) -> ResourceSpec {

@@ -1,4 +1,4 @@
-//! Detects the old syntax `quorate run --file FILE`. quorate rejects such a command, and prints its
+//! Detects mgmt's old syntax `run --file FILE`. quorate rejects such a command, and prints its
 //! equivalent in the current syntax.
 
 use std::ffi::OsString;
