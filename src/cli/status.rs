@@ -470,12 +470,27 @@ fn summary(status: &Status) -> String {
 
 #[cfg(test)]
 mod tests {
+    use quorate_protocol::verdict::{HostFacts, assess};
     use serde_json::json;
 
     use super::*;
 
+    /// Adds the verdict that an agent would send with this status.
+    fn judged(document: &Value) -> Status {
+        let status = Status::from_json(document);
+        let verdict = assess(HostFacts {
+            rejected_deploy: status.deploy.as_ref().and_then(|deploy| deploy.rejected.clone()),
+            outdated_parts: status.graph.stale.clone(),
+            resources: &status.resources,
+            findings: status.problems.clone(),
+            waits: status.waits.clone(),
+            ..HostFacts::default()
+        });
+        Status { problems: verdict.problems, waits: verdict.waits, ..status }
+    }
+
     fn rendered(document: &Value) -> String {
-        render(&Status::from_json(document))
+        render(&judged(document))
     }
 
     #[test]
@@ -498,7 +513,7 @@ mod tests {
     #[test]
     fn idle_host_with_a_failure_is_not_listed_as_converged() {
         let status = json!({"converged": true, "resources": [{"id": "kv[k]", "state": "failed"}]});
-        let shown = overview(&[(HostName::parse("h1").unwrap(), Status::from_json(&status))]);
+        let shown = overview(&[(HostName::parse("h1").unwrap(), judged(&status))]);
         assert!(shown.contains("  failed     1 failed\n"), "{shown}");
     }
 
@@ -507,8 +522,8 @@ mod tests {
         let held = "XC01 file[motd] is left unchanged, because the exports from web1 and \
                     web2 differ in content";
         let shown = rendered(&json!({
-            "host": "h1", "converged": true, "health": "degraded", "held": 1,
-            "messages": [held], "resources": []}));
+            "host": "h1", "converged": true, "resources": [],
+            "problems": [{"kind": "export-rejected", "text": held, "count": 1}]}));
         let end = "\nhealth     degraded: 1 export not applied or not published\n\
             converged  yes\n";
         assert!(shown.contains(held) && shown.ends_with(end), "{shown}");
@@ -516,8 +531,10 @@ mod tests {
 
     #[test]
     fn status_shows_pending_work_and_repeated_changes() {
+        let waits = ["a", "b", "c", "d", "e", "f", "g"]
+            .map(|id| json!({"cause": "running", "subject": id, "why": "", "delays": true}));
         let shown = rendered(&json!({
-            "host": "h1", "converged": false, "waits_for": ["a", "b", "c", "d", "e", "f", "g"],
+            "host": "h1", "converged": false, "waits": waits,
             "resources": [{"id": "kv[k]", "state": "ok", "changed_back": 12}]}));
         assert!(
             shown.contains(

@@ -241,9 +241,6 @@ fn archive_with_once_of_released_version_keeps_its_data() {
     let sample = open_and_undo(WITH_PROBE);
     let data = fs::read_to_string(Path::new(FILES).join("app/data")).expect("a file");
     assert_eq!(data.trim_end(), "orders");
-
-    let stored = sample.site.read("out/status.json").expect("a stored status");
-    assert_eq!(support::Status::parse(&stored).expect("JSON").verdict().problems, []);
     sample.stop();
 }
 

@@ -166,7 +166,7 @@ impl Agent {
             health: verdict.degradation().map_or(Health::Ok, |_| Health::Degraded).into(),
             held: verdict.count(Problem::Exports),
             held_undos: self.undos.message().map(|_| self.undos.undoer.held()),
-            problems: Some(verdict.problems),
+            problems: verdict.problems,
             waits: verdict.waits,
             store: StoreStatus {
                 state: exports.state.into(),

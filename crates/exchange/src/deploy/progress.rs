@@ -263,7 +263,9 @@ impl HostState {
             HostState::OwnFile(Some(problem)) => {
                 format!("runs its own graph file, but {}", describe(problem))
             }
-            HostState::Behind => "keeps its deploy, because its agent is too old for the next one; run `quorate host upgrade`".to_owned(),
+            HostState::Behind => "keeps its deploy, because its agent is too old for the next \
+                 one; run `quorate host upgrade`"
+                .to_owned(),
         }
     }
 }

@@ -36,7 +36,7 @@ pub struct RollbackSteps<'a> {
 
 /// Orders the `returning` hosts: first all that are `broken`, and then the others as in a deploy.
 /// A rollback must reach every host, so without `all`, the size of the last step repeats.
-/// Returns the hosts that each step adds. Offline and paused hosts are in no step, and wait for none.
+/// Returns the hosts that each step adds. Offline and paused hosts are in no step.
 pub fn order(
     wanted: &RollbackSteps<'_>,
     returning: BTreeMap<HostName, Changes>,

@@ -17,7 +17,7 @@ pub use self::deploy::{
 };
 pub use self::resource::{ResourceHealth, ResourceStatus, State};
 use crate::Lenient;
-use crate::verdict::{HostFacts, HostProblem, HostVerdict, WaitReason, assess};
+use crate::verdict::{HostProblem, HostVerdict, WaitReason};
 
 /// Whether this host has up-to-date exports from the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -84,9 +84,8 @@ pub struct Status {
     pub drift: usize,
     /// The reasons why the host has not converged.
     pub waits_for: Vec<String>,
-    /// What is wrong. An older agent leaves this key and the next out; use [`Status::verdict`].
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub problems: Option<Vec<HostProblem>>,
+    /// What is wrong.
+    pub problems: Vec<HostProblem>,
     /// What the host holds back, and why.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub waits: Vec<WaitReason>,
@@ -214,13 +213,9 @@ impl Status {
         serde_json::to_value(self).expect("all maps in a status have text keys")
     }
 
-    /// The problems of the host, and its reasons to wait. For an older agent, they follow from the
-    /// other keys.
+    /// The problems of the host, and its reasons to wait.
     pub fn verdict(&self) -> HostVerdict {
-        match &self.problems {
-            Some(problems) => HostVerdict { problems: problems.clone(), waits: self.waits.clone() },
-            None => assess(HostFacts::of_older_agent(self)),
-        }
+        HostVerdict { problems: self.problems.clone(), waits: self.waits.clone() }
     }
 
     /// The resources that are in this state, without borders.

@@ -10,6 +10,7 @@ fn standalone() -> Value {
         "mode": "standalone", "role": "standalone", "reason": null, "cluster": null,
         "graph": {"name": "site", "file": null, "generation": 1, "error": null},
         "deploy": null, "converged": true, "paused": null, "drift": 0, "waits_for": [],
+        "problems": [],
         "resources": [{
             "id": "noop[n]", "state": "would-change", "error": null, "blocked_by": [], "from": [],
             "outcome": null, "since_ms": 5, "next_retry_ms": null, "changed_back": null,

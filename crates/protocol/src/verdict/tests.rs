@@ -1,46 +1,39 @@
-//! Tests the verdict on the status of an older agent, and the wording of reasons.
+//! Tests the verdict on a host, and the wording of reasons.
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::*;
 use crate::status::Status;
 
-fn kinds(status: Value) -> Vec<ProblemKind> {
-    let verdict = Status::from_json(&status).verdict();
-    verdict.failures(Purpose::Status).filter_map(|problem| problem.kind.known()).collect()
+/// The verdict on a host with these resources.
+fn verdict_on(resources: serde_json::Value) -> HostVerdict {
+    let status = Status::from_json(&json!({"resources": resources}));
+    assess(HostFacts { resources: &status.resources, ..HostFacts::default() })
 }
 
 #[test]
-fn older_status_shows_each_of_its_problems() {
-    let resource = |resource: Value| json!({"resources": [resource]});
-    let rejected = json!({"follows": true, "rejected": {"id": 3, "why": "no"}});
-    for (status, kind) in [
-        (resource(json!({"state": "failed"})), ProblemKind::ResourceFailed),
-        (resource(json!({"state": "blocked"})), ProblemKind::ResourceBlocked),
-        (
-            resource(json!({"id": "probe[p]", "state": "running", "health": "unhealthy"})),
-            ProblemKind::ProbeFailing,
-        ),
-        (json!({"graph": {"error": "no"}}), ProblemKind::GraphRejected),
-        (json!({"graph": {"error": "no"}, "deploy": rejected}), ProblemKind::DeployRejected),
-        (json!({"health": "degraded", "graph": {"stale": ["no"]}}), ProblemKind::SiteOutdated),
-        (json!({"health": "degraded", "held": 2}), ProblemKind::ExportRejected),
-        (json!({"health": "degraded", "held_undos": 0}), ProblemKind::UndoHeld),
-        (json!({"health": "degraded"}), ProblemKind::StoreReplaced),
+fn resource_in_trouble_fails_the_status() {
+    let probe = json!({"id": "probe[p]", "state": "running", "health": "unhealthy"});
+    for (resource, kind) in [
+        (json!({"state": "failed"}), ProblemKind::ResourceFailed),
+        (json!({"state": "blocked"}), ProblemKind::ResourceBlocked),
+        (probe, ProblemKind::ProbeFailing),
     ] {
-        assert_eq!(kinds(status.clone()), [kind], "{status}");
+        let verdict = verdict_on(json!([resource]));
+        let kinds = verdict.failures(Purpose::Status).map(|problem| problem.kind.known());
+        assert_eq!(Vec::from_iter(kinds), [Some(kind)], "{resource}");
     }
 }
 
 #[test]
 fn warnings_and_borders_fail_nothing() {
-    let status = json!({"messages": ["XC02 ignored"], "resources": [
+    let verdict = verdict_on(json!([
         {"id": "cron[c]", "state": "ok", "health": "unhealthy", "warning": "the last job failed"},
         {"id": "svc[s]", "state": "running", "health": "unhealthy"},
         {"id": "kv[k]", "state": "ok", "changed_back": 12},
-        {"id": "puppet[end]", "state": "blocked", "border": true}]});
-    assert_eq!(Status::from_json(&status).verdict().problems.len(), 3);
-    assert_eq!(kinds(status), []);
+        {"id": "puppet[end]", "state": "blocked", "border": true}]));
+    assert_eq!(verdict.problems.len(), 2);
+    assert!(!verdict.fails(Purpose::Status));
 }
 
 #[test]
@@ -74,12 +67,6 @@ fn many_waits_of_one_cause_hide_no_other() {
     let verdict = assess(HostFacts { waits, ..HostFacts::default() });
     let subjects: Vec<_> = verdict.waits.iter().map(|reason| reason.subject.as_str()).collect();
     assert_eq!(subjects, ["1000", "0", "1", "2", "3", "4", "995 more"]);
-}
-
-#[test]
-fn older_agent_keeps_the_words_of_its_waits() {
-    let verdict = Status::from_json(&json!({"waits_for": ["exec[e] is running"]})).verdict();
-    assert_eq!(verdict.main_wait().unwrap().to_string(), "exec[e] is running");
 }
 
 #[test]

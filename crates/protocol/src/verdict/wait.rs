@@ -116,10 +116,10 @@ pub struct WaitReason {
     /// More about the cause. It can quote files and commands, so it never enters the store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub detail: Option<String>,
-    /// When the wait began, in Unix milliseconds. It is 0 only for an older agent.
+    /// When the wait began, in Unix milliseconds.
     #[serde(default)]
     pub since_ms: u64,
-    /// Continues the word "until". It is empty only for an older agent.
+    /// Continues the word "until".
     #[serde(default)]
     pub end: String,
     /// When that will happen, if it is known.
@@ -163,12 +163,6 @@ impl WaitReason {
             delays: false,
             needs_operator: false,
         }
-    }
-
-    /// An entry of `waits_for`, from an agent that says no more.
-    pub(super) fn of_older_agent(sentence: &str) -> Self {
-        let reason = WaitReason::new(WaitCause::Running, sentence, "", Duration::ZERO, "");
-        WaitReason { cause: Lenient::default(), delays: true, ..reason }
     }
 
     /// Adds the time of the end.

@@ -74,9 +74,6 @@ impl Status {
                 is_busy = true;
             } else if !problem.text.is_empty() {
                 errors.push(problem.text.clone());
-            } else if problem.in_store() == Some(Problem::Exports) {
-                // An older agent does not say which of its messages are errors.
-                errors.extend(self.agent.messages.iter().cloned());
             }
         }
 
@@ -369,9 +366,16 @@ impl Report {
 
 #[cfg(test)]
 mod tests {
+    use quorate_protocol::verdict::{HostFacts, assess};
     use serde_json::json;
 
     use super::*;
+
+    /// A host that still works on this resource.
+    fn working_on(id: &str) -> Value {
+        let wait = json!({"cause": "running", "subject": id, "why": "", "delays": true});
+        json!({"converged": false, "waits": [wait]})
+    }
 
     /// The report on deploy 2. Each host differs from a healthy one by some keys, or is down.
     fn report(differences: [Value; 2]) -> Report {
@@ -386,7 +390,14 @@ mod tests {
                 all["cluster_converged"] = true.into();
                 all["store"] = json!({"state": "live"});
                 all.as_object_mut().unwrap().extend(keys.clone());
-                Status::of(&all)
+                let mut status = Status::of(&all);
+                if status.verdict.problems.is_empty() && status.verdict.waits.is_empty() {
+                    let (resources, outdated_parts) =
+                        (&status.agent.resources, status.agent.graph.stale.clone());
+                    status.verdict =
+                        assess(HostFacts { resources, outdated_parts, ..HostFacts::default() });
+                }
+                status
             });
             statuses.insert(host.to_owned(), status);
         }
@@ -443,7 +454,7 @@ mod tests {
 
     #[test]
     fn failure_keeps_the_progress_of_other_hosts() {
-        let busy = |on| report([failed(1, "no"), json!({"converged": false, "waits_for": [on]})]);
+        let busy = |on| report([failed(1, "no"), working_on(on)]);
         assert_eq!(busy("pkg[p]").progress, "b: pkg[p]");
         assert!(busy("pkg[p]").differs_only_in_progress(&busy("svc[s]")));
     }
@@ -475,18 +486,19 @@ mod tests {
     fn worst_connected_host_decides_the_report() {
         let failed = json!([{"id": "probe[p]", "state": "failed", "error": "no\u{1b}answer"}]);
         let template = json!({"kind": "template-failed", "text": "XC05", "count": 1});
+        let conflict = json!({"kind": "export-rejected", "text": "conflict", "count": 1});
         let rejected = json!({"follows": true, "id": 1, "rejected": {"id": 2, "why": "cycle"}});
         for (second, state, text) in [
             (json!({}), State::Running, ""),
             (Value::Null, State::Running, "b: down"),
-            (json!({"converged": false, "waits_for": ["pkg[p]"]}), State::Busy, "b: pkg[p]"),
+            (working_on("pkg[p]"), State::Busy, "b: pkg[p]"),
             (json!({"resources": failed}), State::Failed, "b: probe[p] failed: no answer"),
             (json!({"resources": failed, "deploy": {"follows": true, "id": 1}}), State::Busy, ""),
             (json!({"deploy": rejected}), State::Failed, "b: rejected the deploy: cycle"),
             (json!({"graph": {"stale": ["no fact"]}}), State::Failed, "b: not updated: no fact"),
             (json!({"problems": [template], "cluster_converged": false}), State::Failed, "b: XC05"),
-            (json!({"held": 1, "cluster_converged": false}), State::Busy, ""),
-            (json!({"held": 1, "messages": ["conflict"]}), State::Failed, "b: conflict"),
+            (json!({"problems": [conflict], "cluster_converged": false}), State::Busy, ""),
+            (json!({"problems": [conflict]}), State::Failed, "b: conflict"),
         ] {
             let report = report([json!({}), second]);
             assert_eq!((report.state, report.text.as_str()), (state, text));
