@@ -78,6 +78,9 @@ pub struct DeployRecord {
     /// it, so that the check of the next deploy knows whether it must read this one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub allow_undo: Option<usize>,
+    /// No agent of this generation reads this, but `--json` prints the record, and its keys stay.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub optional_digests: bool,
     /// The `undocmd`s that the user has seen. Records of older versions lack it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub undocmds: Option<ShownCommands>,
@@ -181,6 +184,7 @@ impl DeployRecord {
             steps: None,
             order: Vec::new(),
             allow_undo: None,
+            optional_digests: true,
             undocmds: None,
             troubled_collectors: BTreeSet::new(),
             health: DeployHealth::default(),
@@ -295,11 +299,10 @@ mod tests {
 
     #[test]
     fn stored_record_keeps_the_order_of_its_steps() {
-        let stored = include_str!("../../../../tests/compat/deploy-1-order.json");
-        let record = DeployRecord::decode(stored.as_bytes()).unwrap();
+        let stored = include_bytes!("../../../../tests/compat/deploy-1-order.json");
+        let record = DeployRecord::decode(stored).unwrap();
         assert_eq!(record.order, [["db2"], ["db1"], ["web*"]]);
-        let without_unused_key = stored.trim().replace(r#","optional_digests":true"#, "");
-        assert_eq!(record.encode(), without_unused_key.as_bytes());
+        assert_eq!(record.encode(), stored.trim_ascii());
     }
 
     #[test]

@@ -195,10 +195,9 @@ mod tests {
 
     #[test]
     fn stored_rollback_reaches_each_host_once_in_its_step() {
-        let stored = include_str!("../../../../tests/compat/deploy-1-later.json");
-        let record = DeployRecord::decode(stored.as_bytes()).unwrap();
-        let without_unused_key = stored.trim().replace(r#","optional_digests":true"#, "");
-        assert_eq!(record.encode(), without_unused_key.as_bytes());
+        let stored = include_bytes!("../../../../tests/compat/deploy-1-later.json");
+        let record = DeployRecord::decode(stored).unwrap();
+        assert_eq!(record.encode(), stored.trim_ascii());
         let later = record.later_steps().to_vec();
         let first =
             Deploys::default().with([(1, DeployRecord::new("a", 0, 0, "", 0)), (2, record)]);
