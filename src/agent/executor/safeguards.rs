@@ -50,6 +50,7 @@ impl Safeguards {
                 ledger: self.ledger.clone(),
                 deploy: self.deploy.clone(),
                 fields: vertex.fields.clone(),
+                is_gathered: self.owners.is_gathered(vertex),
                 made: Default::default(),
                 owner: self.owners.clone().describer(vertex.clone()),
             })

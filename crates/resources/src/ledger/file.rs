@@ -342,7 +342,15 @@ impl Ledger {
 
     /// Adds the entries of a run, and returns the numbers of the new ones. Of a part that has an
     /// open entry, only `written` changes.
-    pub(super) fn add(&self, entries: Vec<Entry>) -> Result<Vec<u64>, Unwritable> {
+    ///
+    /// If the file cannot be written, this fails only for a new entry that `must_be_saved`. All else
+    /// holds in memory until the next write. If a crash loses a `written`, the undo takes the value
+    /// for one from others, and keeps it.
+    pub(super) fn add(
+        &self,
+        entries: Vec<Entry>,
+        must_be_saved: bool,
+    ) -> Result<Vec<u64>, Unwritable> {
         let mut book = self.lock();
         let mut lines = Vec::with_capacity(1024);
         let mut replaced = Vec::new();
@@ -358,13 +366,20 @@ impl Ledger {
             replaced.push((entry.n, old));
             book.put(entry);
         }
-        let written = book.write(&self.folder, &lines);
-        let new = replaced.iter().filter(|(_, old)| old.is_none()).map(|(n, _)| *n).collect();
-        for (n, old) in replaced.into_iter().filter(|_| written.is_err()) {
-            book.take(n);
-            old.into_iter().for_each(|old| book.put(old));
+        let new = replaced.iter().filter(|(_, old)| old.is_none()).map(|(n, _)| *n);
+        let new = Vec::from_iter(new);
+
+        if let Err(error) = book.write(&self.folder, &lines)
+            && must_be_saved
+            && !new.is_empty()
+        {
+            for (n, old) in replaced {
+                book.take(n);
+                old.into_iter().for_each(|old| book.put(old));
+            }
+            return Err(self.unwritable(error));
         }
-        written.map(|()| new).map_err(|error| self.unwritable(error))
+        Ok(new)
     }
 
     /// Notes what a step has done. If the write fails, the next revision repeats it.
@@ -391,5 +406,36 @@ impl Ledger {
     /// What the steps have reported since the last call.
     pub fn take_reports(&self) -> Vec<Report> {
         std::mem::take(&mut self.reports.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ledger::{Owner, Part};
+
+    fn entry(path: &str, written: &str) -> Entry {
+        let claim = Claim::new(path, Part::Existence);
+        let entry = Entry::new("file", claim, false.into(), Owner::default().into());
+        Entry { written: vec![written.to_owned()], ..entry }
+    }
+
+    #[test]
+    fn unwritable_ledger_stops_only_a_first_change() {
+        let state = tempfile::tempdir().unwrap();
+        let ledger = Ledger::empty(state.path());
+        let obstacle = state.path().join(FOLDER);
+        fs::write(&obstacle, "no directory").unwrap();
+
+        assert!(ledger.add(vec![entry("/declared", "one")], true).is_err());
+        assert_eq!(ledger.add(vec![entry("/list", "one")], false).unwrap().len(), 1);
+        ledger.add(vec![entry("/list", "two")], true).unwrap();
+
+        // The next write saves what was only in memory.
+        fs::remove_file(&obstacle).unwrap();
+        ledger.add(vec![entry("/other", "one")], true).unwrap();
+        let saved = Ledger::read(state.path()).unwrap();
+        assert_eq!(saved.open(&entry("/list", "").claim).unwrap().written, ["two"]);
+        assert_eq!(saved.open(&entry("/declared", "").claim), None);
     }
 }

@@ -24,6 +24,9 @@ pub struct Recorder {
     pub fields: Fields,
     /// Describes the resource for a new entry.
     pub owner: Describer,
+    /// Whether a rule gathers the resource. A list of backends must follow them even if the state
+    /// directory is too full for its original.
+    pub is_gathered: bool,
     /// The entries that this run has made.
     pub made: Mutex<Vec<u64>>,
 }
@@ -126,7 +129,7 @@ impl Notes<'_> {
         if std::mem::take(&mut self.forgets_a_value) {
             await_changes()?;
         }
-        let new = self.recorder.ledger.add(changed)?;
+        let new = self.recorder.ledger.add(changed, !self.recorder.is_gathered)?;
         self.recorder.made.lock().unwrap_or_else(PoisonError::into_inner).extend(new);
         Ok(())
     }

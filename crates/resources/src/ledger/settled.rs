@@ -208,7 +208,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         settle(folder.path());
         let new = entry(0, "/b", Part::Existence, Fate::Managed);
-        let numbers = Ledger::read(folder.path()).unwrap().add(vec![new]).unwrap();
+        let numbers = Ledger::read(folder.path()).unwrap().add(vec![new], true).unwrap();
         assert_eq!(numbers, [19]);
 
         let ledger = Ledger::read(folder.path()).unwrap();

@@ -52,7 +52,11 @@ impl Owners {
 
     /// Whether the site declares the resource, itself or as the file that a rule gathers.
     pub(super) fn is_declared(&self, vertex: &Vertex) -> bool {
-        vertex.origin == Origin::Local || self.policy.gathered.contains(&vertex.id)
+        vertex.origin == Origin::Local || self.is_gathered(vertex)
+    }
+
+    pub fn is_gathered(&self, vertex: &Vertex) -> bool {
+        self.policy.gathered.contains(&vertex.id)
     }
 
     /// Whether a rule gathers this owner's file, but has no content for it at the moment.

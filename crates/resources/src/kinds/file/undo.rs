@@ -140,8 +140,11 @@ impl Intent<'_> {
                 }
                 (None, None) => return Ok(()),
             };
-            saved.map_err(|error| explain(&copy, &error))?;
-            RECORDS.places().add_entry(&copy);
+            match saved {
+                Ok(()) => RECORDS.places().add_entry(&copy),
+                Err(_) if recorder.is_gathered => {}
+                Err(error) => return Err(explain(&copy, &error)),
+            }
         }
         Ok(())
     }
