@@ -8,8 +8,10 @@ use crate::agent::graph_file::site::{LoadedSite, Secrets};
 use quorate_base::ident::HostName;
 use quorate_base::spec::{Fields, HostSelector, Value};
 use quorate_exchange::deploy::{DeployedFiles, Directory, SourceFile};
+use quorate_exchange::exchange::publish::plan::WantedExport;
 use quorate_exchange::exchange::{Address, Content, DEFAULT_CHANNEL, Export, HostInfo};
 use quorate_resources::engine;
+use quorate_resources::undo::History;
 use quorate_site::expand::Source;
 use quorate_site::mcl::{Answer, Query};
 use quorate_template::matching::ThisHost;
@@ -116,6 +118,25 @@ fn nothing_is_published_before_the_first_deploy() {
     assert_eq!(effects(&mut desired), [""; 0]);
     offer(&mut desired, PLAIN);
     assert_eq!(effects(&mut desired), ["subscribe", "run", "accepted", "publish"]);
+}
+
+#[test]
+fn host_withdraws_nothing_until_it_knows_its_deploy() {
+    let mut desired = undecided();
+    let engine = Engine::new(engine::Options { converged_after: None });
+    for (is_fallback, expected) in [(true, vec![WantedExport::all_others()]), (false, Vec::new())] {
+        let mut nothing = ParsedFile::empty();
+        nothing.history = Arc::new(History { is_fallback, ..History::default() });
+        desired.offer(FileChange::Whole(nothing, String::new()));
+
+        let mut published = None;
+        while let Some(effect) = desired.next_effect(Duration::ZERO, &engine) {
+            if let Effect::Publish(wanted) = effect {
+                published = Some(wanted);
+            }
+        }
+        assert_eq!(published, Some(expected));
+    }
 }
 
 #[test]

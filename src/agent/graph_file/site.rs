@@ -276,7 +276,10 @@ impl ParsedFile {
     /// Whether a declaration has failed without a last result, so that its exports are not known.
     pub(crate) fn lacks_a_result(&self) -> bool {
         let last = self.site.as_ref().and_then(|site| site.last.as_ref());
-        self.lacks_its_catalog()
+        // A host that cannot ask the store runs nothing, but its deploy may well have exports.
+        let lacks_its_deploy = self.deploy.is_none() && self.history.is_fallback;
+        lacks_its_deploy
+            || self.lacks_its_catalog()
             || last.is_some_and(|last| {
                 !last.is_whole
                     && (!self.awaited().is_empty()
