@@ -302,6 +302,20 @@ fn created_file_stays_private_with_its_last_content() {
 }
 
 #[test]
+fn created_path_ends_as_on_a_new_host_without_its_mode() {
+    let resources = |mode: &str| {
+        format!(
+            "file: [{{name: DIR/o/f, content: a{mode}}}, {{name: DIR/o/d/, state: exists{mode}}}]"
+        )
+    };
+    let (old, new) = (with(&[]), with(&[]));
+    apply(&old, &resources(", mode: '0777'"));
+    apply(&old, &resources(""));
+    apply(&new, &resources(""));
+    assert_eq!(disk(&old), disk(&new));
+}
+
+#[test]
 fn file_that_has_stayed_private_is_repaired_as_such() {
     let site = with(&[]);
     apply(&site, "file: [{name: DIR/o/f, content: password, mode: '0600'}]");

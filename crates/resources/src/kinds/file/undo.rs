@@ -7,9 +7,11 @@ use std::ffi::OsStr;
 use std::fs::File;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use async_trait::async_trait;
+use nix::unistd::{getegid, geteuid};
 
 use super::archive::ALL_PATHS;
 use super::entry::{DirEntry, EntryInfo, EntryKind};
@@ -446,18 +448,47 @@ fn undo_content(path: &Path, job: &Job) -> io::Result<Effect> {
     Ok(effect)
 }
 
+/// The owner and mode that the agent would give a path like `seen` if no field declared them.
+fn attributes_of_new(path: &Path, seen: EntryInfo) -> io::Result<Attributes> {
+    const SET_GROUP_ID: u32 = 0o2000;
+    let parent = path.parent().unwrap_or(path).metadata()?;
+    let inherited_bit = parent.mode() & SET_GROUP_ID;
+
+    let gid = if inherited_bit == 0 { getegid().as_raw() } else { parent.gid() };
+    let mode = match seen.sort {
+        EntryKind::File => 0o644,
+        EntryKind::Directory => 0o755 | inherited_bit,
+        _ => seen.attributes.mode,
+    };
+    Ok(Attributes { uid: geteuid().as_raw(), gid, mode })
+}
+
 fn undo_attribute(path: &Path, job: &Job) -> io::Result<Effect> {
     let part = &job.entry.claim.aspect;
-    let Some(before) = job.entry.before().map_err(io::Error::other)? else {
+    let original: Option<u32> = job.entry.before().map_err(io::Error::other)?;
+    // A created path that leaves the site altogether is deleted, or stays as it is.
+    if original.is_none() && !job.cx.managed.paths().contains(path) {
         return Ok(Effect::Nothing);
-    };
+    }
     let directory = match OpenDirectory::to(path) {
         Err(error) if missing(&error) => return Ok(Effect::Nothing),
         opened => opened?,
     };
     let place = DirEntry::of(&directory);
-    let Some(found) = place.look()?.map(|seen| seen.attributes) else { return Ok(Effect::Nothing) };
+    let Some(seen) = place.look()? else { return Ok(Effect::Nothing) };
+    let found = seen.attributes;
     let now = attribute(part, found);
+
+    let before = match original {
+        Some(before) => before,
+        None => {
+            let default = attribute(part, attributes_of_new(path, seen)?);
+            if privacy::opens(part, now, default, || privacy::is_private(found.mode)) {
+                return Ok(Effect::Nothing);
+            }
+            default
+        }
+    };
     if now == before {
         return Ok(Effect::Nothing);
     }
