@@ -316,6 +316,22 @@ fn created_path_ends_as_on_a_new_host_without_its_mode() {
 }
 
 #[test]
+fn copy_goes_only_if_its_source_belongs_to_the_site() {
+    let site = with(&[]);
+    for path in ["own/old", "own/new", "of-host/old", "of-host/new"] {
+        put(&site, path, "text");
+    }
+    let resources = "file: [{name: DIR/o/a/, source: own/, recurse: true}, \
+        {name: DIR/o/b/, source: DIR/of-host/, recurse: true}]";
+    apply(&site, resources);
+
+    fs::remove_file(site.path("own/old")).unwrap();
+    fs::remove_file(site.path("of-host/old")).unwrap();
+    apply(&site, resources);
+    assert_eq!(names(&site), ["a", "a/new", "b", "b/new", "b/old"]);
+}
+
+#[test]
 fn file_that_has_stayed_private_is_repaired_as_such() {
     let site = with(&[]);
     apply(&site, "file: [{name: DIR/o/f, content: password, mode: '0600'}]");

@@ -134,6 +134,20 @@ impl Files for SiteDirectory {
         answers.iter().all(|(question, first)| answer(question) == *first)
     }
 
+    fn editable_directories(&self) -> Vec<String> {
+        let answers = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut places = Vec::new();
+        for question in answers.keys() {
+            if let FileQuestion::Exists(place) = question
+                && place.ends_with('/')
+                && Path::new(place).is_dir()
+            {
+                places.push(place.clone());
+            }
+        }
+        places
+    }
+
     fn shown(&self, path: &str) -> String {
         self.graph_file.with_file_name(path).display().to_string()
     }

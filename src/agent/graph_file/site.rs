@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::os::unix::ffi::OsStrExt as _;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
@@ -26,6 +27,8 @@ pub struct LoadedSite {
     pub(in crate::agent) source: Arc<Source>,
     /// A digest of the files. Only a host with a ledger needs it.
     digest: OnceLock<Arc<str>>,
+    /// See [`LoadedSite::copied_paths`].
+    copied_paths: OnceLock<Arc<BTreeSet<PathBuf>>>,
     secrets: Secrets,
     /// The rules from `--collect`.
     pub(super) rules: Vec<CollectRule>,
@@ -110,6 +113,7 @@ impl LoadedSite {
             secrets,
             rules,
             digest: OnceLock::new(),
+            copied_paths: OnceLock::new(),
             memo: Arc::default(),
             last: None,
             version: 0,
@@ -121,6 +125,19 @@ impl LoadedSite {
             error: None,
             awaited: Vec::new(),
         }
+    }
+
+    /// The directories that a local site copies from its own folder, and all paths below them, as
+    /// they were at the first call. The digest of a deploy covers its directories already.
+    pub(in crate::agent) fn copied_paths(&self) -> &BTreeSet<PathBuf> {
+        self.copied_paths.get_or_init(|| {
+            let mut paths = BTreeSet::new();
+            for directory in self.source.editable_directories() {
+                let walk = ignore::WalkBuilder::new(directory).standard_filters(false).build();
+                paths.extend(walk.flatten().map(ignore::DirEntry::into_path));
+            }
+            Arc::new(paths)
+        })
     }
 
     fn memo(&self) -> MutexGuard<'_, Memo> {
@@ -234,16 +251,17 @@ impl ParsedFile {
 
     /// Identifies the files of a deploy or of a site.
     pub(crate) fn digest(&self) -> Arc<str> {
-        let of_site = |source: &Source| {
-            let texts = source.sources().texts().map(digest);
-            digest(
-                texts.chain(source.secrets().map(|it| digest(&it.encrypted))).collect::<String>(),
-            )
-            .into()
+        let of_site = |site: &LoadedSite| {
+            let mut parts = String::new();
+            parts.extend(site.source.sources().texts().map(digest));
+            parts.extend(site.source.secrets().map(|secret| digest(&secret.encrypted)));
+            parts
+                .extend(site.copied_paths().iter().map(|path| digest(path.as_os_str().as_bytes())));
+            digest(parts).into()
         };
         match (&self.deploy, &self.site) {
             (Some(deploy), _) => deploy.sha256.as_str().into(),
-            (None, Some(site)) => site.digest.get_or_init(|| of_site(&site.source)).clone(),
+            (None, Some(site)) => site.digest.get_or_init(|| of_site(site)).clone(),
             (None, None) => Arc::default(),
         }
     }

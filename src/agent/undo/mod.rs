@@ -79,14 +79,19 @@ impl SiteQueries for HostSite<'_> {
         Some(left.into_iter().map(|spec| spec.id.to_string()).collect())
     }
 
-    /// Others can empty a local source, so only deployed ones count.
+    /// Others can empty a directory of the host, so only those count that belong to the site.
     fn in_source(&self, source: &Path, below: &Path) -> InSource {
-        if !source.starts_with(self.state_dir) {
+        let of_local_site = self.source.site.as_ref().map(|site| site.copied_paths());
+        let is_of_site = of_local_site.is_some_and(|paths| paths.contains(source));
+        if !is_of_site && !source.starts_with(self.state_dir) {
             return InSource::Unknown;
         }
-        match source.join(below).symlink_metadata().map_err(|error| error.kind()) {
+        // A file that has gone since the site was read leaves with the next version of the site.
+        let path = source.join(below);
+        let was_read = of_local_site.is_some_and(|paths| paths.contains(&path));
+        match path.symlink_metadata().map_err(|error| error.kind()) {
             Ok(found) => InSource::Found { is_directory: found.is_dir() },
-            Err(ErrorKind::NotFound | ErrorKind::NotADirectory) if source.is_dir() => {
+            Err(ErrorKind::NotFound | ErrorKind::NotADirectory) if source.is_dir() && !was_read => {
                 InSource::Nothing
             }
             Err(_) => InSource::Unknown,

@@ -203,7 +203,7 @@ pub trait SiteQueries {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InSource {
-    /// The source is not deployed, so others may have changed it.
+    /// The source is no part of the site, so others may have changed it.
     Unknown,
     Nothing,
     Found {

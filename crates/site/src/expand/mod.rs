@@ -135,6 +135,12 @@ pub trait Files: Send + Sync {
         false
     }
 
+    /// The places of the directories that [`Files::locate`] has found, if their content can change
+    /// while the site stays the same.
+    fn editable_directories(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     /// The name of a file in messages.
     fn shown(&self, path: &str) -> String {
         path.to_owned()
@@ -280,6 +286,11 @@ impl Source {
     /// Whether the site has `confirm: true`.
     pub fn confirms(&self) -> bool {
         self.undo.confirms.unwrap_or_default()
+    }
+
+    /// See [`Files::editable_directories`].
+    pub fn editable_directories(&self) -> Vec<String> {
+        self.files.editable_directories()
     }
 
     /// Whether the site has a key or a field for undoing or validating.
