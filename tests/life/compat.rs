@@ -384,7 +384,7 @@ fn released_flags_parse_and_keep_their_meaning() {
     if !has_xz() {
         return support::skip("some tests need xz");
     }
-    let help = unpack(WITH_SERVICE).read("out/help.txt").expect("the stored help");
+    let help = unpack(WITH_SETTLED_LEDGER).read("out/help.txt").expect("the stored help");
     let mut commands = BTreeMap::new();
     for section in help.split("## quorate").skip(1) {
         let (command, text) = section.split_once('\n').expect("a heading");
