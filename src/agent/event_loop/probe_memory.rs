@@ -15,6 +15,8 @@ const VERSION: u32 = 1;
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ProbeMemory {
     failed: BTreeSet<String>,
+    /// Always empty, but version 1 of the file has this key.
+    new: BTreeSet<String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -34,7 +36,8 @@ impl Agent {
     }
 
     pub(super) async fn save_probes(&mut self) {
-        let probes = ProbeMemory { failed: self.executor.failed_probes().clone() };
+        let probes =
+            ProbeMemory { failed: self.executor.failed_probes().clone(), new: BTreeSet::new() };
         if probes == self.saved_probes || self.settings.noop {
             return;
         }
