@@ -211,7 +211,7 @@ fn schemas_of_sites_tell_valid_files_from_near_misses() {
         ("resources: {svc: [{name: a, state: running}]}", "running", "runing"),
         ("resources: {svc: [{name: a, state: started, startup: '{{ a }}'}]}", "{{ a }}", "a"),
         ("resources: {pkg: [{name: a, state: 1.24.*}, {name: b, state: latest}]}", "latest", "new"),
-        ("resources: {exec: [{name: a, timeout: 5m, meta: {delay: 1s}}]}", "5m", "5 min"),
+        ("resources: {exec: [{name: a, timeout: 5m, meta: {delay: 1s}}]}", "5m", "5 months"),
         ("roles: [base, {role: web, params: {a: [1]}}]", "params", "parms"),
         ("roles: [{role: web, for_each: [a], name: '{{ item }}'}]", "role: web,", ""),
         ("roles: [{role: web, hosts: {groups: [a], labels: {b: c}}}]", "labels", "label"),

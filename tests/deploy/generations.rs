@@ -52,7 +52,7 @@ fn deploy_and_job_refuse_an_online_host_that_is_behind() {
 
     cluster.deploy(&["--on", "h1"]).exits(0);
     cluster.gets("h1", "motd", "two");
-    cluster.ask(&["rollback", "--wait", "0"]).exits(0);
+    cluster.ask(&["rollback"]).exits(0);
     cluster.gets("h1", "motd", "one");
 }
 

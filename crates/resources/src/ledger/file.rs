@@ -343,9 +343,9 @@ impl Ledger {
     /// Adds the entries of a run, and returns the numbers of the new ones. Of a part that has an
     /// open entry, only `written` changes.
     ///
-    /// If the file cannot be written, this fails only for a new entry that `must_be_saved`. All else
-    /// holds in memory until the next write. If a crash loses a `written`, the undo takes the value
-    /// for one from others, and keeps it.
+    /// If the file cannot be written, this fails only for a new entry that `must_be_saved`. All
+    /// else holds in memory until the next write. If a crash loses a `written`, the undo takes the
+    /// value for one from others, and keeps it.
     pub(super) fn add(
         &self,
         entries: Vec<Entry>,
