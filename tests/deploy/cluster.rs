@@ -292,12 +292,15 @@ impl Cluster {
             put(&store, vec![(end.clone(), Vec::new())]).await;
             let is_end = |change: &Change| matches!(change, Change::Put(one) if one.key == end);
             let mut changes = Vec::new();
-            while !changes.last().is_some_and(is_end) {
+            loop {
                 let batch = watch.recv().await.expect("more changes").expect("etcd answers");
                 changes.extend(batch.changes);
+                // An agent may write after the mark, and etcd may send both in one batch.
+                if let Some(at) = changes.iter().rposition(is_end) {
+                    changes.truncate(at);
+                    return changes;
+                }
             }
-            changes.pop();
-            changes
         })
     }
 
