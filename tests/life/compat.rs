@@ -292,7 +292,9 @@ fn open_and_undo(archive: &str) -> Sample {
 
     let text = site.read("site/site.yaml").expect("the site");
     let leaves = |line: &str| {
-        ["  archive:", "  exec:", "  setting:", "/replaced,"].iter().any(|it| line.contains(it))
+        ["  archive:", "  exec: [", "{name: mark,", "  setting:", "/replaced,"]
+            .iter()
+            .any(|it| line.contains(it))
     };
     let lines: Vec<&str> = text.lines().filter(|line| !leaves(line)).collect();
     site.write("site/site.yaml", &lines.join("\n"));
