@@ -55,6 +55,10 @@ fn engine_added_node_replaces_a_leaving_voter() {
     }
     assert_eq!(demo.expect(0, &["exec", "h3", "--", &format!("{ctl} get kept")]), "kept\nyes\n");
     let sorted = |mut names: Vec<String>| {
+        // The marker gets a suffix when the nodes change.
+        for name in &mut names {
+            name.truncate(name.find('.').unwrap_or(name.len()));
+        }
         names.sort();
         names
     };

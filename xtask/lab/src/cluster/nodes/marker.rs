@@ -4,6 +4,8 @@
 
 use std::collections::BTreeSet;
 
+use sha2::{Digest as _, Sha256};
+
 use crate::cluster::plan::addresses::{self, Place};
 use crate::cluster::plan::{Listed, labels, names};
 use crate::engine::{Engine, NetworkSpec};
@@ -25,7 +27,8 @@ pub(super) async fn record_nodes(
     record.insert(labels::HOSTS.to_owned(), hosts.join(","));
 
     // Labels cannot change. The new marker comes first, because `gc` removes a cluster without one.
-    let name = format!("{}.{}", names::marker(cluster), hosts.concat());
+    let suffix = hex::encode(&Sha256::digest(hosts.concat())[..4]);
+    let name = format!("{}.{suffix}", names::marker(cluster));
     engine.create_volume(&name, &record).await?;
     Ok(engine.remove_volume(&old.name).await?)
 }
