@@ -54,7 +54,7 @@ fn engine_svc_refreshes_and_repairs_a_service() {
     let node = Nodes::one();
     add_service(&node, "app", APP);
     node.sh("mkdir /etc/app");
-    run(&node, "--noop", &app("first", ""), &["would change: enabled, started"]);
+    run(&node, "--noop", &app("first", ""), &["svc[app]: would change: ", "enabled, started"]);
     run(&node, "", &app("first", ""), &["enabled, started"]);
     five_files_give_one_refresh(&node);
     refresh_survives_a_failure_and_a_kill(&node);
