@@ -921,6 +921,8 @@ async fn withdrawn_exports_disappear_at_once() {
     let one = site.start("h1", &[published("a", "1")]);
     let two = site.start("h2", &[]);
     shows(&two, &["h1 a 1"]).await;
+    // A host announces its leave only after it has read its own exports back.
+    shows(&one, &["h1 a 1"]).await;
     let stopped = Instant::now();
     one.stop(true).await;
     shows(&two, &[]).await;
