@@ -36,7 +36,7 @@ mod undo;
 pub mod watch;
 
 pub use settings::{
-    ClusterSettings, Converged, Input, MetricsSettings, Settings, Surroundings, as_given,
+    Asker, ClusterSettings, Converged, Input, MetricsSettings, Settings, Surroundings, as_given,
 };
 
 use self::event_loop::startup;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use super::shutdown::stages::StopSignal;
@@ -11,6 +12,7 @@ use quorate_base::spec::Semaphore;
 pub use quorate_cluster::runtime::ClusterSettings;
 use quorate_cluster::tls::Secret;
 use quorate_exchange::desired::Overrides;
+use quorate_resources::ledger::UndoForecast;
 
 /// The settings of `quorate run`.
 #[derive(Clone, Debug)]
@@ -64,6 +66,27 @@ pub struct Settings {
     pub withdraw: bool,
     /// Where the agent serves Prometheus metrics.
     pub metrics: Option<MetricsSettings>,
+    /// Set if a command has started the agent for one run.
+    pub asker: Option<Asker>,
+}
+
+/// The command through which a user gives consent. Without one, the agent holds a harmful undo.
+#[derive(Clone, Debug, Default)]
+pub struct Asker {
+    /// The values of `--confirm`.
+    pub codes: Vec<String>,
+    /// Gets the undos that have stopped the run, or those that a dry run has found.
+    pub undos: Arc<Mutex<Vec<UndoForecast>>>,
+}
+
+impl Asker {
+    pub(super) fn show(&self, undos: Vec<UndoForecast>) {
+        *self.undos.lock().unwrap_or_else(PoisonError::into_inner) = undos;
+    }
+
+    pub(crate) fn shown(&self) -> Vec<UndoForecast> {
+        self.undos.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
 }
 
 /// Where the agent serves Prometheus metrics.

@@ -1,12 +1,14 @@
 //! `quorate apply` applies a site once, to this machine or over ssh, without a lasting agent.
 
 use std::collections::BTreeMap;
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::check;
 use super::cluster::token::parse_label;
+use super::consent::{self, Consent};
 use super::flags::{self, Flag, Shared as _};
 use super::inventory::Listed;
 use super::outcome::{CommandResult, Completed};
@@ -15,7 +17,7 @@ use crate::agent::{self, Settings};
 use crate::colour::Tone;
 use crate::fleet::connection::block_on;
 use crate::fleet::deploy::source::{self, Source};
-use crate::fleet::once;
+use crate::fleet::once::{self, Choices};
 use crate::fleet::progress::{interruptible, result_line};
 use crate::fleet::ssh::{self, Destination, Input, Package, Session};
 use crate::fleet::summary::Summary;
@@ -47,7 +49,8 @@ With several hosts, the command exits with the highest exit code of any host.
 
 Exit codes:
   0    success
-  1    the site has a mistake or needs --alone, or the ssh login failed
+  1    the site has a mistake or needs --alone, an undo needs your consent,
+       or the ssh login failed
   2    invalid command line
   3    an agent runs on the host, the host is in a cluster, or its state has
        another host name
@@ -71,8 +74,8 @@ pub(super) struct Args {
     /// empty directory [default: as for `quorate run`]
     #[arg(long, alias = "state-dir", env = "QUORATE_PREFIX", value_name = "DIR")]
     prefix: Option<PathBuf>,
-    /// Only show what would change. The list leaves out undos, and the restarts that a changed file
-    /// would trigger. The exit code does not tell you whether anything would change
+    /// Only show what would change. The list leaves out the restarts that a changed file would
+    /// trigger. The exit code does not tell you whether anything would change
     #[arg(shared = Flag::DryRun, alias = "noop")]
     dry_run: bool,
     /// With --dry-run: also show the lines that would change in each file
@@ -93,6 +96,8 @@ pub(super) struct Args {
     /// could become empty
     #[arg(long)]
     alone: bool,
+    #[command(flatten)]
+    consent: Consent,
     /// Run the undos that wait for your decision. An undo reverses the changes of a resource that
     /// no longer applies to the host
     #[arg(long, conflicts_with_all = ["dry_run", "forget_undos"])]
@@ -125,7 +130,9 @@ pub(super) fn run(args: &Args) -> CommandResult {
         site = None;
     }
 
-    match (args.local, servers.is_empty()) {
+    // A local run leaves the current directory.
+    let start = std::env::current_dir().unwrap_or_default();
+    let hosts = match (args.local, servers.is_empty()) {
         (true, true) => args.apply_here(&flags::site(site)?),
         (false, false) => {
             let then = "running resources finish, and no others start";
@@ -136,7 +143,26 @@ pub(super) fn run(args: &Args) -> CommandResult {
             "no host was named; name a server as ssh://HOST, or pass --local to apply the site to \
              this machine. For the hosts of a cluster, use `quorate deploy`",
         )),
+    }?;
+
+    let codes = Vec::from_iter(hosts.iter().filter_map(|summary| summary.confirm.as_deref()));
+    let may_ask = !args.dry_run && !args.json && args.consent.confirm.is_none();
+    if !codes.is_empty() && may_ask && consent::has_terminal() {
+        block_on(consent::ask(consent::QUESTION))?;
+        return Err(run_again(&codes.join(","), &start));
     }
+    Ok(args.conclude(&hosts))
+}
+
+/// Replaces this process by the same command with these codes, because a process can run only one
+/// agent. Returns only if that fails.
+fn run_again(codes: &str, directory: &Path) -> CommandError {
+    let mut words = Vec::from_iter(std::env::args_os().skip(1));
+    let end_of_flags = words.iter().position(|word| word == "--").unwrap_or(words.len());
+    words.insert(end_of_flags, format!("--confirm={codes}").into());
+    let error =
+        std::process::Command::new("/proc/self/exe").args(words).current_dir(directory).exec();
+    CommandError::failed(format!("cannot run the command again: {error}; pass --confirm {codes}"))
 }
 
 impl Args {
@@ -149,7 +175,11 @@ impl Args {
         })
     }
 
-    async fn apply_all(&self, site: &Path, servers: &[Destination]) -> CommandResult {
+    async fn apply_all(
+        &self,
+        site: &Path,
+        servers: &[Destination],
+    ) -> Result<Vec<Summary>, CommandError> {
         if servers.len() > 1 && self.hostname.is_some() {
             return Err(CommandError::usage("--hostname fits only one server"));
         }
@@ -159,11 +189,10 @@ impl Args {
         let package = Package::read(self.package.as_deref())?;
         let apply =
             async |session: &Session| self.apply(session, &package.program(), &source).await;
-        let hosts = ssh::on_each(servers, &package, |summary| self.show(summary), apply).await;
-        Ok(self.conclude(&hosts))
+        Ok(ssh::on_each(servers, &package, |summary| self.show(summary), apply).await)
     }
 
-    fn apply_here(&self, site: &Path) -> CommandResult {
+    fn apply_here(&self, site: &Path) -> Result<Vec<Summary>, CommandError> {
         let of_variable = || std::env::var("QUORATE_HOSTNAME").ok().filter(|it| !it.is_empty());
         let given = self.hostname.as_ref().map(HostName::to_string).or_else(of_variable);
         let name = super::run::host_name(given.as_deref()).map_err(CommandError::usage)?;
@@ -198,12 +227,13 @@ impl Args {
             leave_on_term: false,
             withdraw: false,
             metrics: None,
+            asker: None,
         };
 
-        let ended = once::run_here(settings, self.undos(), self.diff);
+        let ended = once::run_here(settings, self.choices());
         let summary = Summary { host: name.to_string(), ..ended.unwrap_or_else(Summary::from) };
         self.show(&summary);
-        Ok(self.conclude(&[summary]))
+        Ok(vec![summary])
     }
 
     fn read(&self, site: &Path, names: &[HostName]) -> Result<Source, CommandError> {
@@ -236,10 +266,14 @@ impl Args {
         Ok(host)
     }
 
-    fn undos(&self) -> Option<Decision> {
-        self.apply_undos
-            .then_some(Decision::Apply)
-            .or(self.forget_undos.then_some(Decision::Forget))
+    fn choices(&self) -> Choices {
+        let forget = self.forget_undos.then_some(Decision::Forget);
+        let codes = self.consent.confirm.iter().flat_map(|codes| codes.split(','));
+        Choices {
+            undos: self.apply_undos.then_some(Decision::Apply).or(forget),
+            diff: self.diff,
+            codes: codes.map(str::to_owned).collect(),
+        }
     }
 
     fn show(&self, summary: &Summary) {
@@ -266,8 +300,7 @@ impl Args {
         let facts = Facts::from_json(&session.json(&[program, "facts"], Input::None).await?);
         let host = self.checked_host(&source.path, &name, facts)?;
         let secrets = self.secrets(source, &host)?;
-        let input =
-            once::input(&source.directory, host.me.labels, secrets, (self.undos(), self.diff));
+        let input = once::input(&source.directory, host.me.labels, secrets, self.choices());
         let wait = self.wait.as_secs().to_string();
         let mut words =
             vec![program, "run", "stdin", "--hostname", name.as_str(), "--max-runtime", &wait];

@@ -209,8 +209,6 @@ fn check_site<'h>(
     }
     if hosts.is_empty() {
         check_imagined_hosts(path, &source, &reading.findings, findings);
-    }
-    if hosts.is_empty() && source.has_undo_keys() {
         let host = expand::Host { me: &any_host(), facts: &Facts::default(), private: None };
         let program = source.for_host(host, memo).program;
         findings.add(None, &reading.sources, &misordered_sets(program.as_deref(), host.me));

@@ -24,6 +24,7 @@ mod collect;
 mod companion;
 mod complete;
 mod connection;
+mod consent;
 mod control;
 mod copy;
 mod deploy;

@@ -4,10 +4,14 @@ use std::cell::RefCell;
 use std::time::Duration;
 
 use super::connection::Connection;
+use super::consent::{self, Consent};
+use super::deploy::show;
 use super::flags::{self, Flag, Shared as _};
 use super::outcome::{CommandResult, Completed};
 use super::request::{document, print};
+use crate::colour::Palette;
 use crate::fleet::connection::block_on;
+use crate::fleet::deploy::harm_text;
 use crate::fleet::progress::{confirm, interruptible, line, numbered, warn};
 use crate::fleet::removal::{Removal, Rest, Subject};
 use crate::fleet::{EXIT_HOSTS, lock};
@@ -45,8 +49,11 @@ pub(super) struct Args {
     /// Also uninstall the programs that `quorate host add` has installed
     #[arg(long)]
     uninstall: bool,
+    /// Do not ask whether to remove the host. A harmful change still needs --confirm
     #[arg(shared = Flag::Yes)]
     yes: bool,
+    #[command(flatten)]
+    consent: Consent,
     /// Only show the steps
     #[arg(shared = Flag::DryRun)]
     dry_run: bool,
@@ -83,12 +90,23 @@ impl Args {
         let removal = Removal::prepare(&self.host, self.uninstall, self.wait, connected).await?;
         let (host, steps) = (&removal.host, removal.steps());
         let mut json = serde_json::json!({"v": 1, "host": host.as_str(), "steps": steps});
-        let numbered = numbered(&steps);
+        let losses = removal.losses().await?;
+        let harms = &losses.harms;
+        consent::add_to(&mut json, harms);
+        let mut preview = numbered(&steps) + &show::undone(&losses);
         if self.dry_run {
-            return Ok(Completed::text(if self.json { document(&json)? } else { numbered }));
+            preview += &harm_text::all_lines(harms, Palette::stdout());
+            if harms.need_consent() {
+                preview += &format!("to make these changes, pass{}\n", consent::flag(harms));
+            }
+            return Ok(Completed::text(if self.json { document(&json)? } else { preview }));
         }
-        tell(numbered);
-        if !self.yes {
+
+        tell(preview + &harm_text::all_lines(harms, Palette::stderr()));
+        // The consent for the harms includes that for the removal.
+        if harms.need_consent() {
+            self.consent.obtain(harms, self.yes, self.json).await?;
+        } else if !self.yes {
             confirm(&format!("Remove {host}?"), "nothing was changed").await?;
         }
 

@@ -489,6 +489,7 @@ fn settings(args: Args, variables: Vec<(String, String)>) -> Result<Settings, St
         follow,
         noop: args.dry_run || args.noop,
         noop_kinds: args.noop_kinds,
+        asker: None,
         secrets: Default::default(),
         labels: Default::default(),
         answer_questions: args.answer_questions,

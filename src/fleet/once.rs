@@ -14,21 +14,24 @@ use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
 
 use super::ask::plain;
+use super::deploy::harm_text;
 use super::ssh::CACHE;
 use super::summary::Summary;
 use super::{CommandError, EXIT_INTERRUPTED};
-use crate::agent::{self, Input, Settings, Surroundings};
+use crate::agent::{self, Asker, Input, Settings, Surroundings};
 use crate::colour::{Palette, Tone};
 use crate::installation;
 use crate::protocol::status::{Problem, Status};
-use crate::protocol::{EXIT_PARTIAL, EXIT_TIME, socket};
+use crate::protocol::{EXIT_FAILED, EXIT_PARTIAL, EXIT_TIME, socket};
 use crate::stderr::tell;
 use quorate_base::events::{Action, Listing, Selection};
 use quorate_base::ident::{HostName, counted};
 use quorate_cluster::tls::Secret;
-use quorate_exchange::deploy::{Directory, SITE_FILE};
+use quorate_exchange::deploy::harm::Harms;
+use quorate_exchange::deploy::{Directory, SITE_FILE, marks_directory};
 use quorate_exchange::questions::{Decision, Difference, Query};
 use quorate_protocol::verdict::{ProblemKind, Purpose};
+use quorate_resources::ledger::UndoForecast;
 
 /// How often to look for the socket of the starting agent.
 const LOOK: Duration = Duration::from_millis(20);
@@ -39,12 +42,21 @@ struct Header {
     labels: BTreeMap<String, String>,
     /// The texts of the age files that this host may read.
     secrets: BTreeMap<String, Secret>,
-    /// What to do with held undos.
-    undos: Option<Decision>,
-    /// Whether to show the lines that a dry run would change.
-    #[serde(default)]
-    diff: bool,
+    #[serde(flatten)]
+    choices: Choices,
     bytes: u64,
+}
+
+/// The flags of `apply` that concern this run.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Choices {
+    /// What to do with held undos.
+    pub(crate) undos: Option<Decision>,
+    /// Whether to show the lines that a dry run would change.
+    pub(crate) diff: bool,
+    /// The values of `--confirm`, one for each host.
+    pub(crate) codes: Vec<String>,
 }
 
 /// Returns the input for [`run`].
@@ -52,9 +64,9 @@ pub(crate) fn input(
     directory: &Directory,
     labels: BTreeMap<String, String>,
     secrets: BTreeMap<String, Secret>,
-    (undos, diff): (Option<Decision>, bool),
+    choices: Choices,
 ) -> Vec<u8> {
-    let header = Header { labels, secrets, undos, diff, bytes: directory.data().len() as u64 };
+    let header = Header { labels, secrets, choices, bytes: directory.data().len() as u64 };
     [serde_json::json!(header).to_string().as_bytes(), b"\n", directory.data()].concat()
 }
 
@@ -72,6 +84,9 @@ fn unpack(directory: &Directory, root: &Path) -> io::Result<()> {
     for name in directory.paths() {
         let path = root.join(name);
         fs::create_dir_all(path.parent().unwrap_or(root))?;
+        if marks_directory(name) {
+            continue;
+        }
         fs::write(&path, directory.read(name).unwrap_or_default())?;
         let mode = if directory.is_executable(name) { 0o755 } else { 0o644 };
         fs::set_permissions(path, fs::Permissions::from_mode(mode))?;
@@ -81,7 +96,7 @@ fn unpack(directory: &Directory, root: &Path) -> io::Result<()> {
 
 /// Applies the site, with the state directory that the service would have.
 pub(crate) fn run(settings: Settings) -> Result<Summary, CommandError> {
-    let (Header { labels, secrets, undos, diff, .. }, directory) =
+    let (Header { labels, secrets, choices, .. }, directory) =
         receive().map_err(CommandError::of("receive the site"))?;
     installation::use_umask_of_service();
     std::env::set_current_dir("/").map_err(CommandError::of("enter /"))?;
@@ -101,17 +116,13 @@ pub(crate) fn run(settings: Settings) -> Result<Summary, CommandError> {
         drop(io::copy(&mut io::stdin(), &mut io::sink()));
         stop();
     });
-    let ended = converge(Settings { input, labels, secrets, ..settings }, state_dir, undos, diff);
+    let ended = converge(Settings { input, labels, secrets, ..settings }, state_dir, choices);
     drop(fs::remove_dir_all(root));
     ended.map_err(|error| CommandError { code: error.code.max(1), ..error })
 }
 
 /// Applies a site to this machine. The paths in `settings` must be absolute.
-pub(crate) fn run_here(
-    settings: Settings,
-    undos: Option<Decision>,
-    diff: bool,
-) -> Result<Summary, CommandError> {
+pub(crate) fn run_here(settings: Settings, choices: Choices) -> Result<Summary, CommandError> {
     let around = Surroundings::read();
     let of_service = installation::state_dir(&settings.host);
     let mut state_dir = match &settings.prefix {
@@ -129,7 +140,7 @@ pub(crate) fn run_here(
 
     installation::use_umask_of_service();
     std::env::set_current_dir("/").map_err(CommandError::of("enter /"))?;
-    converge(settings, state_dir, undos, diff).map_err(|error| match error.code {
+    converge(settings, state_dir, choices).map_err(|error| match error.code {
         0 => CommandError { code: EXIT_INTERRUPTED, sentence: "interrupted".to_owned() },
         _ => error,
     })
@@ -161,15 +172,26 @@ fn refuse_if_managed(
 fn converge(
     settings: Settings,
     state_dir: PathBuf,
-    undos: Option<Decision>,
-    diff: bool,
+    Choices { undos, diff, mut codes }: Choices,
 ) -> Result<Summary, CommandError> {
-    let settings = Settings { prefix: Some(state_dir.clone()), follow: false, ..settings };
+    if undos == Some(Decision::Apply) {
+        codes.push("all".to_owned());
+    }
+    let asker = Asker { codes, ..Asker::default() };
+    let settings = Settings {
+        prefix: Some(state_dir.clone()),
+        follow: false,
+        // Without an asker, the agent holds the undos, which can then be forgotten.
+        asker: (undos != Some(Decision::Forget)).then(|| asker.clone()),
+        ..settings
+    };
+    let host = settings.host.clone();
+    let of_dry_run = settings.noop.then(|| (asker.clone(), host.clone()));
     let (sender, result) = mpsc::channel();
     let start_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
     let noop = settings.noop;
     std::thread::spawn(move || {
-        if let Ok(Some(mut summary)) = observe(&state_dir, start_ms, noop, undos) {
+        if let Ok(Some(mut summary)) = observe(&state_dir, start_ms, of_dry_run, undos) {
             if diff {
                 summary.lines = changed_lines(&state_dir);
                 for line in &summary.lines {
@@ -182,11 +204,41 @@ fn converge(
     });
 
     let code = agent::run(settings);
+    let harms = Harms::of_host(&host, &asker.shown());
+    if harms.need_consent() && !noop {
+        tell(harm_text::all_lines(&harms, Palette::stderr()));
+        let text = format!("failed: {}", harm_text::refusal(harm_text::NEEDS_CONSENT, &harms));
+        let confirm = Some(harms.code());
+        return Ok(Summary { code: EXIT_FAILED, text, confirm, ..Summary::default() });
+    }
     match result.try_recv() {
         _ if code == EXIT_TIME => Err(CommandError::late("not converged within --wait")),
         Ok(summary) => Ok(summary),
         Err(_) => Err(CommandError { code, sentence: "the agent has stopped early".into() }),
     }
+}
+
+/// Prints the undos of a dry run. Returns the resources that they would change.
+fn show_undos(undos: &[UndoForecast], host: &HostName, summary: &mut Summary) -> Vec<String> {
+    let mut changed = Vec::new();
+    for UndoForecast { resource, plan, held, changes, .. } in undos {
+        let plan = plan.as_deref().unwrap_or_default();
+        let text = match held {
+            Some(why) => format!("{resource}: its undo would be held, because {why}"),
+            None if *changes => {
+                changed.push(resource.clone());
+                format!("{resource} would be undone: {plan}")
+            }
+            None => format!("{resource} would be left in place: {plan}"),
+        };
+        tell(Palette::stderr().paint(Tone::Changed, plain(&text)) + "\n");
+        summary.events.push(text);
+    }
+
+    let harms = Harms::of_host(host, undos);
+    tell(harm_text::all_lines(&harms, Palette::stderr()));
+    summary.confirm = harms.need_consent().then(|| harms.code());
+    changed
 }
 
 /// What the files would lose and gain.
@@ -211,9 +263,10 @@ fn stop() {
 fn observe(
     state_dir: &Path,
     start_ms: u128,
-    noop: bool,
+    dry_run: Option<(Asker, HostName)>,
     undos: Option<Decision>,
 ) -> io::Result<Option<Summary>> {
+    let noop = dry_run.is_some();
     let mut summary = Summary::default();
     let mut changed = BTreeSet::new();
     let mut stream = loop {
@@ -263,12 +316,18 @@ fn observe(
             .iter()
             .filter(|resource| !resource.border && !resource.is_failed_or_blocked());
         let unchanged = good.filter(|resource| !changed.contains(&resource.id)).count();
+        if let Some((asker, host)) = &dry_run {
+            changed.extend(show_undos(&asker.shown(), host, &mut summary));
+        }
         let verb = if noop { "would change" } else { "changed" };
         summary.text =
             format!("converged: {} {verb}, {unchanged} unchanged, {failed} failed", changed.len());
         if held > 0 {
             let next = "decide with --apply-undos or --forget-undos";
             summary.text += &format!(", {} held; {next}", counted(held, "undo"));
+        }
+        if let Some(code) = &summary.confirm {
+            summary.text += &format!("; the real run needs --confirm {code}");
         }
         summary.code = if verdict.fails(purpose) { EXIT_PARTIAL } else { 0 };
         summary.changed = !noop && !changed.is_empty();

@@ -23,6 +23,9 @@ pub(crate) struct Summary {
     /// They are printed on standard error too.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) warnings: Vec<String>,
+    /// The value of `--confirm` for the undos that need consent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) confirm: Option<String>,
 }
 
 impl From<CommandError> for Summary {

@@ -129,7 +129,7 @@ impl FullRule {
             within: None,
             allow: BTreeSet::new(),
             conflict: Conflict::Hold,
-            gone: Gone::Forget,
+            gone: Gone::Undo,
             expect: Expect::default(),
             wait: None,
             after: Vec::new(),

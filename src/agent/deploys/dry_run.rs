@@ -84,6 +84,7 @@ impl Drop for Scratch {
 struct ExpandedSite {
     source: ParsedFile,
     graph: Arc<Graph>,
+    planner: Planner,
     exports: Exports,
     outputs: BTreeMap<ResourceId, String>,
     /// Why Puppet's catalog is missing.
@@ -149,6 +150,7 @@ impl DryRun {
         let (mut outputs, mut graph) = (BTreeMap::new(), Arc::default());
         let compiler = quorate_resources::graph::catalog::compiler();
         let mut uncompiled = Vec::new();
+        let mut planner = Planner::default();
         for _ in 0..EXPANSIONS {
             let DryRun { me, facts, answers, .. } = self;
             let inputs = SiteInputs { me, facts, outputs: &outputs, answers, mode: Mode::DryRun };
@@ -163,7 +165,7 @@ impl DryRun {
                 known: KnownExports { now: true, once: true },
                 overrides: &Overrides::default(),
             };
-            let mut planner = Planner::default();
+            planner = Planner::default();
             graph = planner.step(Duration::ZERO, input).map_err(first_error)?.graph;
             if let Some(spliced) =
                 source.puppet.as_ref().filter(|it| !it.is_current() && uncompiled.is_empty())
@@ -184,7 +186,7 @@ impl DryRun {
                 break;
             }
         }
-        Ok(ExpandedSite { source, graph, exports, outputs, uncompiled })
+        Ok(ExpandedSite { source, graph, planner, exports, outputs, uncompiled })
     }
 
     async fn execute_outputs(
@@ -232,8 +234,8 @@ impl DryRun {
         diff: Option<&PathBuf>,
     ) -> Result<Vec<Difference>, String> {
         let sha256 = directory.sha256().to_owned();
-        let ExpandedSite { source, graph, exports, outputs, uncompiled } =
-            self.expand(&reader, Some(directory), OutputValues::Executed).await?;
+        let site = self.expand(&reader, Some(directory), OutputValues::Executed).await?;
+        let ExpandedSite { source, graph, exports, outputs, .. } = &site;
         let compiler = quorate_resources::graph::catalog::compiler();
         let is_due = |it: &Vertex| {
             let is_changed = self.running.vertices.get(&it.id).is_none_or(|old| **old != *it);
@@ -248,12 +250,13 @@ impl DryRun {
         };
         let comparer = diff.map(|site| {
             let mut with_secret =
-                paths_with_secret(&graph, source.secret_holders(), &sealing_hosts(&exports));
+                paths_with_secret(graph, source.secret_holders(), &sealing_hosts(exports));
             with_secret.extend(self.with_secret.iter().cloned());
-            Comparer::new(&graph, with_secret, &self.around.state_dir, Some(site.clone()))
+            Comparer::new(graph, with_secret, &self.around.state_dir, Some(site.clone()))
         });
-        let differences = self.run(&graph, is_due, comparer).await.0;
-        Ok([uncompiled, differences, self.undos(graph, &source, &sha256).await].concat())
+        let differences = self.run(graph, is_due, comparer).await.0;
+        let undos = self.undos(&site, &sha256).await;
+        Ok([site.uncompiled, differences, undos].concat())
     }
 
     /// Runs the chosen resources, those that would follow them, and those that send values.
@@ -310,13 +313,8 @@ impl DryRun {
     }
 
     /// What the site with this digest would mean for the ledger, after this history.
-    fn plan_undos(
-        &self,
-        graph: &Arc<Graph>,
-        source: &ParsedFile,
-        sha256: &str,
-        history: History,
-    ) -> Plan {
+    fn plan_undos(&self, site: &ExpandedSite, sha256: &str, history: History) -> Plan {
+        let ExpandedSite { source, graph, planner, .. } = site;
         let site = HostSite { source, me: &self.me, state_dir: &self.around.state_dir };
         let last = self.ledger.basis();
         let conditions = Conditions {
@@ -325,16 +323,17 @@ impl DryRun {
             history: Arc::new(history),
             ..site.conditions()
         };
-        let next = Inputs { owners: Arc::new(owners(graph.clone(), source)), conditions };
+        let next = Inputs { owners: Arc::new(owners(graph.clone(), source, planner)), conditions };
         self.ledger.with(|all| Undoer::preview(all, last.as_ref(), &next, &site))
     }
 
     /// What the undos would do if the site with this digest were the next deploy.
-    async fn undos(&self, graph: Arc<Graph>, source: &ParsedFile, sha256: &str) -> Vec<Difference> {
+    async fn undos(&self, site: &ExpandedSite, sha256: &str) -> Vec<Difference> {
         let last = self.ledger.basis();
         let history = self.history.after_deploy(sha256, &self.running, last.as_ref());
-        let mut entries = self.plan_undos(&graph, source, sha256, history).revision.changed;
+        let mut entries = self.plan_undos(site, sha256, history).revision.changed;
         entries.retain(Entry::is_waiting);
+        let graph = site.graph.clone();
         let preview =
             Preview { entries, ledger: self.ledger.clone(), graph, around: self.around.clone() };
         let difference = |WaitingUndo { resource, held, plan }| Difference {

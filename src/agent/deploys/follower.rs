@@ -48,6 +48,8 @@ pub(super) struct Follower {
     /// Why the last attempt to get the wanted deploy failed.
     pub(super) trouble: watch::Sender<Option<DeployTrouble>>,
     pub(super) postponed: watch::Sender<Option<PostponedDeploy>>,
+    /// See [`consent::withdrawn`].
+    pub(super) withdrawn: watch::Sender<Arc<BTreeSet<String>>>,
     /// Counts how often an operator has run `quorate collect accept --store`.
     pub(super) accepted: watch::Receiver<u64>,
     /// A paused host keeps its deploy.
@@ -149,6 +151,10 @@ impl Follower {
                 },
             }
             self.remember_rollbacks(&mut state).await;
+            let withdrawn = state.selection.known.as_ref().map(consent::withdrawn);
+            if let Some(withdrawn) = withdrawn.filter(|new| *new != **self.withdrawn.borrow()) {
+                self.withdrawn.send_replace(Arc::new(withdrawn));
+            }
             self.load_next(&mut state);
             if state.loading.is_none() && state.retry.is_none() {
                 self.trouble.send_if_modified(|trouble| trouble.take().is_some());

@@ -137,6 +137,7 @@ pub(super) struct DeployFollower {
     saved: watch::Receiver<Option<RunningDeploy>>,
     trouble: watch::Receiver<Option<DeployTrouble>>,
     postponed: watch::Receiver<Option<PostponedDeploy>>,
+    withdrawn: watch::Receiver<Arc<BTreeSet<String>>>,
     /// If this host has rejected the newest deploy, this field holds the deploy's ID and the error.
     pub(super) rejected: Option<RejectedDeploy>,
     /// The ID of the newest rolled-back deploy. This field is set after the agent has handled the
@@ -183,7 +184,9 @@ impl DeployFollower {
         let activity = watch::Sender::new(Activity::Busy);
         let (troubles, trouble) = watch::channel(None);
         let postponed = watch::Sender::default();
+        let withdrawn = watch::Sender::default();
         let follower = Follower {
+            withdrawn: withdrawn.clone(),
             postponed: postponed.clone(),
             trouble: troubles,
             reader: reader.clone(),
@@ -206,6 +209,7 @@ impl DeployFollower {
             saved,
             trouble,
             postponed: postponed.subscribe(),
+            withdrawn: withdrawn.subscribe(),
             rejected,
             tried,
             reader,
@@ -225,6 +229,7 @@ impl DeployFollower {
             Ok(()) = self.saved.changed() => DeployEvent::Saved,
             Ok(()) = self.trouble.changed() => DeployEvent::Saved,
             Ok(()) = self.postponed.changed() => DeployEvent::Saved,
+            Ok(()) = self.withdrawn.changed() => DeployEvent::Saved,
             else => std::future::pending().await,
         }
     }
@@ -237,6 +242,11 @@ impl DeployFollower {
     /// Why the host keeps its deploy, although the store suggests another.
     pub(super) fn postponed(&self) -> Option<PostponedDeploy> {
         self.postponed.borrow().clone()
+    }
+
+    /// The exports that deploys have withdrawn.
+    pub(super) fn withdrawn(&self) -> Arc<BTreeSet<String>> {
+        self.withdrawn.borrow().clone()
     }
 
     /// Whether this deploy is saved in the state directory. After a restart, the agent can apply a

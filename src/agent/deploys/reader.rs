@@ -15,7 +15,6 @@ use quorate_base::ident::HostName;
 use quorate_base::store::Store;
 use quorate_base::task;
 use quorate_cluster::runtime::fault;
-use quorate_exchange::deploy::sealed::Sealed;
 use quorate_exchange::deploy::{DeployRecord, DeployedFiles, Directory, Input, RunningDeploy};
 use quorate_protocol::verdict::{WaitCause, WaitReason};
 use quorate_site::expand::{CompiledRoles, Source};
@@ -132,7 +131,8 @@ impl Reader {
         data: Option<Directory>,
     ) -> Result<Prepared, DeployTrouble> {
         let reader = self.clone();
-        let read = move || reader.parse(data.as_ref());
+        let id = deploy.as_ref().map_or(0, |deploy| deploy.id);
+        let read = move || reader.parse(id, data.as_ref());
         let read = task::spawn_blocking(read).await;
         let parsed = read.map_err(|failure| DeployTrouble::Temporary(failure.to_string()))?;
         let (loaded, inputs) = parsed.map_err(DeployTrouble::Unwritable)?;
@@ -147,7 +147,11 @@ impl Reader {
 
     /// Parses this host's graph file. Also returns the addresses of the inputs that must stay in
     /// the state directory.
-    fn parse(&self, data: Option<&Directory>) -> Result<(Loaded, BTreeSet<String>), String> {
+    fn parse(
+        &self,
+        id: u64,
+        data: Option<&Directory>,
+    ) -> Result<(Loaded, BTreeSet<String>), String> {
         let (inputs, trouble) = (Mutex::new(BTreeSet::new()), Arc::new(Mutex::new(None)));
         let (storage, troubles) = (self.storage.clone(), trouble.clone());
         let place = move |input: &Input<'_>, relative: &str| {
@@ -169,7 +173,8 @@ impl Reader {
 
                 let accepted = site::accept(reading, read::Destination::Log);
                 let loaded = accepted.map(|(source, warnings)| {
-                    let secrets = Secrets::Sealed(Arc::new(Sealed::of(data)));
+                    let secrets =
+                        Secrets::Sealed(Arc::new(self.storage.sealed(id, data, &self.host)));
                     let site = LoadedSite::new(source.into(), secrets, self.rules.to_vec());
                     (ParsedFile::of_site(site), warnings)
                 });

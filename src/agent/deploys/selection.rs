@@ -189,6 +189,7 @@ impl Selection {
             running: deploy.map(|deploy| Deploy::new(deploy.id, &deploy.sha256)),
             rolled_back: self.rolled_back_deploys(),
             failed: self.failed_deploys(),
+            abandoned: self.cut_off_by().collect(),
             notices: Some(notices.unwrap_or_default()),
             is_fallback: self.known.is_none(),
             allowed: self.record(deploy).and_then(|record| record.allow_undo).unwrap_or_default(),
@@ -238,9 +239,9 @@ impl Selection {
             .collect()
     }
 
-    /// The deploys that a failed step has rolled back, or that this host has abandoned.
+    /// The deploys that a failed step has rolled back.
     fn failed_deploys(&self) -> BTreeSet<Deploy> {
-        let mut failed: BTreeSet<Deploy> = self.cut_off_by().collect();
+        let mut failed = BTreeSet::new();
         for (id, record) in self.known.iter().flat_map(Deploys::iter) {
             if record.rolled_back.as_ref().is_some_and(|back| back.automatic) {
                 failed.insert(Deploy::new(id, &record.sha256));

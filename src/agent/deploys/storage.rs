@@ -15,8 +15,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use serde::{Deserialize, Serialize};
 
 use super::selection::UndoneDeploy;
+use quorate_base::ident::HostName;
 use quorate_base::state_file::{self, Survives};
-use quorate_exchange::deploy::{Directory, Input, RunningDeploy};
+use quorate_exchange::deploy::sealed::Sealed;
+use quorate_exchange::deploy::{Directory, Input, RunningDeploy, marks_directory};
 
 /// Deploys are kept in this subdirectory of the state directory.
 const FOLDER: &str = "deploy";
@@ -25,6 +27,8 @@ const RUNNING: &str = "running.json";
 /// The subdirectory for input files. These files come with a deploy, and the deploy's resources
 /// read them.
 const FILES: &str = "files";
+/// The extension of the file with the secrets that a deploy has taken from others.
+const SEALS: &str = "seals";
 /// How many abandoned deploys a host remembers. A host abandons a deploy that cuts it off from its
 /// cluster. The limit matches the number of deploys that the store normally keeps.
 const ABANDONED_MAX: usize = 50;
@@ -80,6 +84,11 @@ impl Running {
         let stored = self.running.iter().chain(&self.before).map(|stored| &stored.deploy);
         stored.chain(&self.abandoned).map(|deploy| deploy.id).max().max(self.highest)
     }
+}
+
+/// The digest of the deploy that the last agent with this state directory has applied.
+pub(in crate::agent) fn saved_digest(state_dir: &Path) -> Option<String> {
+    Storage::new(state_dir).running().map(|deploy| deploy.sha256)
 }
 
 /// Whether the agent with this state directory applies a deploy, or has done so until it stopped.
@@ -188,6 +197,36 @@ impl Storage {
         state_file::write(&self.data_file(id), directory.data(), Survives::Restart)
     }
 
+    /// The secrets of a deploy. After a rollback, it may lack a host that has joined since. That
+    /// host takes the same secrets from the deploys that it still has, and keeps them for restarts.
+    pub(super) fn sealed(&self, id: u64, data: &Directory, host: &HostName) -> Sealed {
+        let own = Sealed::of(data);
+        if !own.lacks_reader(host) {
+            return own;
+        }
+
+        let mut sealed = own.clone();
+        for entry in fs::read_dir(&self.folder).into_iter().flatten().flatten() {
+            let path = entry.path();
+            let read = || fs::read(&path).unwrap_or_default();
+            match path.extension().and_then(|end| end.to_str()) {
+                Some(SEALS) => sealed.borrow(&Sealed::decode(&read()), host),
+                Some("data") => {
+                    let other = Directory::decode(read()).ok();
+                    sealed.borrow(&other.as_ref().map(Sealed::of).unwrap_or_default(), host);
+                }
+                _ => {}
+            }
+        }
+        let path = self.data_file(id).with_extension(SEALS);
+        if sealed != own
+            && let Err(error) = state_file::write(&path, &sealed.encode(), Survives::PowerFailure)
+        {
+            tracing::warn!(%error, "cannot save the secrets of the deploy");
+        }
+        sealed
+    }
+
     fn data_file(&self, id: u64) -> PathBuf {
         self.folder.join(format!("{id}.data"))
     }
@@ -270,7 +309,9 @@ impl Storage {
             let path = entry?.path();
             // An interrupted write of version 0.4 has left a file that ends in `.new`.
             let is_data = path.extension().is_some_and(|end| end == "data" || end == "new");
-            if is_data && !data.contains(&path) {
+            let is_seals = path.extension().is_some_and(|end| end == SEALS);
+            let of_deploy = if is_seals { path.with_extension("data") } else { path.clone() };
+            if (is_data || is_seals) && !data.contains(&of_deploy) {
                 remove(&path)?;
             }
         }
@@ -295,9 +336,20 @@ impl Storage {
 
 /// Whether `path` holds a copy of `input`: the same files with the same content, and no others.
 fn is_whole(path: &Path, input: &Input<'_>) -> bool {
-    input.files.iter().all(|(below, bytes, _)| {
-        fs::read(below_path(path, below)).is_ok_and(|found| found == *bytes)
-    }) && count_files(path).is_ok_and(|count| count == input.files.len())
+    let mut count = 0;
+    for (below, bytes, _) in &input.files {
+        let path = below_path(path, below);
+        let is_there = if marks_directory(below) {
+            path.parent().is_some_and(Path::is_dir)
+        } else {
+            count += 1;
+            fs::read(path).is_ok_and(|found| found == *bytes)
+        };
+        if !is_there {
+            return false;
+        }
+    }
+    count_files(path).is_ok_and(|found| found == count)
 }
 
 fn count_files(path: &Path) -> io::Result<usize> {
@@ -322,6 +374,9 @@ fn write(path: &Path, input: &Input<'_>) -> io::Result<()> {
         let path = below_path(path, below);
         if let Some(folder) = path.parent().filter(|_| !below.is_empty()) {
             fs::DirBuilder::new().recursive(true).mode(0o755).create(folder)?;
+        }
+        if marks_directory(below) {
+            continue;
         }
         let mode = if *executable { 0o755 } else { 0o644 };
         let mut file: File =

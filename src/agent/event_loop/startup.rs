@@ -12,6 +12,7 @@ use super::Agent;
 use super::convergence::Convergence;
 use super::services::Draining;
 use crate::agent::deploys::DeployFollower;
+use crate::agent::deploys::storage;
 use crate::agent::desired::{Desired, Inputs, Options};
 use crate::agent::drain::Drain;
 use crate::agent::exchange::convergence::Reports;
@@ -34,6 +35,7 @@ use crate::agent::shutdown::signals::{SignalMeaning, Signals};
 use crate::agent::shutdown::stages::ShutdownStage;
 use crate::agent::shutdown::{Shutdown, third_signal};
 use crate::agent::temporary_state::TemporaryState;
+use crate::agent::undo::Undos;
 use crate::agent::watch::vertices::Watches;
 use crate::agent::watch::{CommandEvents, Commands, FileWatcher, WatchEvent};
 use crate::agent::{FULL_DISK_RETRY, state_files, systemd};
@@ -274,7 +276,7 @@ fn listen(
 /// Cleans up after an interrupted agent, and reads the ledger.
 fn ledger(settings: &Settings, state_dir: &Path) -> Result<Ledger, Refusal> {
     if settings.noop {
-        return Ok(Ledger::empty(state_dir));
+        return Ok(Ledger::look(state_dir));
     }
     quorate_resources::kind::remove_leftovers_from_now_on();
     // This comes first, because its notes are named like the temporary files that they point to.
@@ -284,6 +286,20 @@ fn ledger(settings: &Settings, state_dir: &Path) -> Result<Ledger, Refusal> {
         let folder = state_dir.display();
         Refusal::failed(format!("cannot archive the damaged ledger: {why}; remove {folder}/undo"))
     })
+}
+
+/// The digest of the site that the last agent has applied, perhaps without a ledger.
+fn earlier_site(
+    state_dir: &Path,
+    ledger: &Ledger,
+    source: &ParsedFile,
+    has_run_before: bool,
+) -> Option<Arc<str>> {
+    if source.site.is_none() {
+        return storage::saved_digest(state_dir).map(Arc::from);
+    }
+    // Without a ledger, nothing says which site that was. Most likely, it is the present one.
+    ledger.last_site().map(Arc::from).or_else(|| has_run_before.then(|| source.digest()))
 }
 
 impl Agent {
@@ -340,9 +356,11 @@ impl RunningAgent {
         let (host, (folder, temporary)) = (settings.host.clone(), state_dir(&settings)?);
         let metrics = metrics_port(settings.metrics).await?;
 
+        let has_run_before = crate::installation::identity(&folder).is_some();
         let (mut membership, store, folder) = membership(&settings, folder).await?;
         let (state_dir, (changes, changed)) = (folder.path().to_owned(), watch::channel(0));
         let ledger = ledger(&settings, &state_dir)?;
+        let undos = Undos::new(earlier_site(&state_dir, &ledger, &source, has_run_before));
         if store.leases_expire() {
             state_files::prepare(&state_dir);
         }
@@ -426,7 +444,7 @@ impl RunningAgent {
             forgotten: Default::default(),
             online_hosts: Default::default(),
             convergence: Convergence::default(),
-            undos: Default::default(),
+            undos,
             requests: Requests::new(socket, changes),
             signals,
             pause,

@@ -6,13 +6,16 @@ use std::sync::Arc;
 use super::Agent;
 use crate::agent::executor::Executor;
 use crate::agent::undo::{HostSite, Preview, originals, owners, record};
+use crate::protocol::EXIT_FAILED;
 use quorate_base::ident::ResourceId;
+use quorate_base::spec::UndoPolicy;
+use quorate_exchange::deploy::harm::Harms;
 use quorate_exchange::questions::Decision;
 use quorate_resources::engine::{self, State};
 use quorate_resources::graph::Graph;
 use quorate_resources::kind::ledger::{self, Entry, UNDO};
 use quorate_resources::undo::{
-    Arrangement, Conditions, Effect, Event, Inputs, Owners, RunResults, Supply,
+    Arrangement, Certainty, Conditions, Effect, Event, Inputs, Owners, RunResults, Supply, Undoer,
 };
 
 impl Agent {
@@ -25,14 +28,16 @@ impl Agent {
         let safeguards = &self.executor.safeguards;
         let undoer = &self.undos.undoer;
         let policies = [self.desired.source().undo_policy(), Some(&safeguards.owners.policy)];
+        let may_undo =
+            |policy: &Arc<UndoPolicy>| !policy.resources.is_empty() || !policy.rules.is_empty();
         !self.settings.noop
-            && (policies.into_iter().flatten().any(|policy| !policy.resources.is_empty())
+            && (policies.into_iter().flatten().any(may_undo)
                 || undoer.has_work()
                 || undoer.save_error().is_some()
                 || safeguards.ledger.with(|entries| !entries.is_empty()))
     }
 
-    fn undo_conditions(&self) -> Conditions {
+    pub(super) fn undo_conditions(&self) -> Conditions {
         let source = self.desired.source();
         let program = self.desired.program();
         let supply = if self.deploys.is_some() {
@@ -47,13 +52,23 @@ impl Agent {
         };
 
         let site = HostSite { source, me: &self.desired.inputs().me, state_dir: &self.state_dir };
-        Conditions {
+        let mut conditions = Conditions {
             supply,
             is_paused: self.pause.forbids_changes(),
             is_graph_outdated: self.desired.error().is_some() || !self.desired.is_whole(),
             old_runs: self.executor.engine.old_runs().cloned().collect(),
             ..site.conditions()
+        };
+
+        // Only a host with rules plans again when an export is withdrawn.
+        if source.undo_policy().is_some_and(|policy| !policy.rules.is_empty()) {
+            conditions.withdrawn =
+                self.deploys.as_ref().map(|it| it.withdrawn()).unwrap_or_default();
+            let hosts = self.desired.inputs().site.hosts.iter();
+            let removed = hosts.filter(|(_, host)| host.decommissioned);
+            conditions.removed_hosts = removed.map(|(name, _)| name.to_string()).collect();
         }
+        conditions
     }
 
     fn run_results(&self) -> RunResults {
@@ -83,7 +98,9 @@ impl Agent {
         let source = self.desired.source();
         self.executor.notes.set_has_returned(source.history.has_returned());
         let safeguards = &mut self.executor.safeguards;
-        safeguards.owners = Arc::new(owners(graph, source));
+        safeguards.owners = Arc::new(owners(graph, source, self.desired.planner()));
+        safeguards.may_adopt =
+            self.undos.earlier_site.as_ref().is_some_and(|site| *site == source.digest());
         safeguards.take_history(&source.history);
         safeguards.collects_secrets = !self.executor.opened_exports.is_empty()
             || source.secret_holders().is_some_and(|it| it.has_rule);
@@ -127,7 +144,15 @@ impl Agent {
 
     async fn feed_undoer(&mut self, event: Event) {
         let is_new_graph = matches!(event, Event::Graph { .. });
-        for effect in self.decide_and_save(event) {
+        let mut effects = self.decide_and_save(event);
+        while let Some(Effect::Examine(entries)) =
+            effects.pop_if(|effect| matches!(effect, Effect::Examine(_)))
+        {
+            let Some(surprising) = self.examine(entries).await else { return };
+            effects.extend(self.decide_and_save(Event::Examined(surprising)));
+        }
+
+        for effect in effects {
             match effect {
                 Effect::Run(arrangement) => {
                     let graph = self.take_arrangement(arrangement);
@@ -140,10 +165,52 @@ impl Agent {
                 Effect::Record(ids) => self.executor.touch_all(|it| ids.contains(&it.id)).await,
                 Effect::Retry(ids) => self.run_again(&ids).await,
                 Effect::Report(report) => record(report),
-                // It is carried out already, under the lock of the ledger.
-                Effect::Save(_) => {}
+                // These are carried out already.
+                Effect::Save(_) | Effect::Examine(_) => {}
             }
         }
+    }
+
+    /// The resources whose undos need consent, and lack it. `None` if the agent stops instead,
+    /// because it has changed nothing yet, and its user can be asked.
+    async fn examine(&mut self, entries: Vec<Entry>) -> Option<BTreeSet<String>> {
+        let forecasts = self.preview_of(entries).forecasts_on_own().await;
+        let harms = Harms::of_host(&self.settings.host, &forecasts);
+        if let Some(asker) = self.settings.asker.as_ref().filter(|_| harms.need_consent()) {
+            if asker.codes.iter().any(|code| harms.are_allowed_by(code)) {
+                return Some(BTreeSet::new());
+            }
+            if self.executor.running.generation == 0 {
+                asker.show(forecasts);
+                let end = self.shutdown.end(EXIT_FAILED);
+                self.feed_all(end).await;
+                return None;
+            }
+        }
+        Some(harms.subjects())
+    }
+
+    /// Tells the command of a dry run what the real run would undo.
+    async fn preview_undos(&mut self) {
+        let Some(asker) = &self.settings.asker else { return };
+        let conditions = self.undo_conditions();
+        let moment = Some((self.executor.running.generation, conditions.clone()));
+        if self.undos.previewed == moment {
+            return;
+        }
+
+        let safeguards = &self.executor.safeguards;
+        let source = self.desired.source();
+        let site = HostSite { source, me: &self.desired.inputs().me, state_dir: &self.state_dir };
+        let inputs = Inputs { owners: safeguards.owners.clone(), conditions };
+        let last = safeguards.ledger.basis();
+        let plan =
+            safeguards.ledger.with(|all| Undoer::preview(all, last.as_ref(), &inputs, &site));
+        let mut entries = plan.revision.changed;
+        entries.retain(Entry::is_waiting);
+        let preview = self.preview_of(entries);
+        asker.clone().show(preview.forecasts_on_own().await);
+        self.undos.previewed = moment;
     }
 
     /// Prepares the runs of a graph with or without undos, and returns that graph.
@@ -217,7 +284,13 @@ impl Agent {
 
     /// Reports what has happened besides a new graph: other conditions, and an idle engine.
     pub(super) async fn review_undos(&mut self) {
-        if self.executor.running.generation == 0 || !self.uses_ledger() {
+        if self.executor.running.generation == 0 {
+            return;
+        }
+        if self.settings.noop {
+            return self.preview_undos().await;
+        }
+        if !self.uses_ledger() {
             return;
         }
         self.executor.safeguards.ledger.take_reports().into_iter().for_each(record);
@@ -226,6 +299,7 @@ impl Agent {
         }
 
         let conditions = self.undo_conditions();
+        let is_certain = conditions.certainty() == Certainty::Full;
         if self.undos.undoer.needs_plan(&conditions) {
             let owners = self.take_owners(self.base_graph().clone());
             self.feed_undoer(Event::Changed(Inputs { owners, conditions })).await;
@@ -234,6 +308,12 @@ impl Agent {
             self.pause.forbids_changes() || !self.executor.services.held.changes().is_empty();
         if !self.executor.engine.is_quiescent() || only_checks {
             return;
+        }
+
+        // What a resource finds from now on is not the work of the last agent.
+        if is_certain && self.executor.engine.bad() == 0 {
+            self.undos.earlier_site = None;
+            self.executor.safeguards.may_adopt = false;
         }
 
         let moment = (self.executor.counters.runs(), self.executor.running.generation);
@@ -258,11 +338,16 @@ impl Agent {
 
     /// The undos that are held, or have not succeeded yet.
     pub(super) fn waiting_undos(&self) -> Preview {
-        let ledger = self.executor.safeguards.ledger.clone();
+        let ledger = &self.executor.safeguards.ledger;
+        self.preview_of(
+            ledger.with(|all| all.values().filter(|it| it.is_waiting()).cloned().collect()),
+        )
+    }
+
+    fn preview_of(&self, entries: Vec<Entry>) -> Preview {
         Preview {
-            entries: ledger
-                .with(|all| all.values().filter(|it| it.is_waiting()).cloned().collect()),
-            ledger,
+            entries,
+            ledger: self.executor.safeguards.ledger.clone(),
             graph: self.base_graph().clone(),
             around: self.executor.surroundings.clone(),
         }

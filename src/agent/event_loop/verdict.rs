@@ -154,7 +154,7 @@ impl Agent {
         };
 
         let forgotten = self.forgotten.since.iter().map(|(id, since)| (id, *since)).collect();
-        let why = "no longer managed, and not undone without `gone: remove`";
+        let why = "no longer managed, but left in place";
         add(WaitCause::Forget, forgotten, why, "you clean up by hand, or declare it again");
 
         let skipped = self.executor.notes.skipped();
@@ -189,6 +189,7 @@ impl Agent {
         }
 
         let now = self.executor.now().0;
+        let conditions = self.undo_conditions();
         let owners = &self.executor.safeguards.owners;
         let forgotten = &mut self.forgotten.since;
         if matches!(self.executor.causes.input, Cause::Edit | Cause::Deploy) {
@@ -207,7 +208,9 @@ impl Agent {
             let leaves_something = ledger::of(id.kind()).is_some()
                 && !vertex.meta.noop
                 && str_field(&vertex.fields, "state") != Some("absent");
-            let is_undone = owners.policy.when(id) != UndoWhen::Never || removals.contains(id);
+            let is_undone = owners.policy.when(id) != UndoWhen::Never
+                || removals.contains(id)
+                || owners.collected.get(id).is_some_and(|from| conditions.has_withdrawn(from));
             if leaves_something && !is_undone {
                 forgotten.insert(id.clone(), now);
             }

@@ -280,6 +280,9 @@ fn finish(
     if let Some(text) = Outcome::text_of(&mut result) {
         quorate_base::secrets::hide_in(text);
     }
+    if let (Ok(Outcome::Unchanged), Some(recorder)) = (&result, &context.recorder) {
+        recorder.note_unchanged();
+    }
     let ((sent, withheld, replaced), took) = (context.outbox.take_all(), start.elapsed());
     let (refreshed, span) = (context.refresh, tracing::Span::current());
     RunEnd { vertex, run, resource, result, sent, withheld, replaced, refreshed, took, span }

@@ -13,6 +13,8 @@ pub(in crate::agent) struct Safeguards {
     pub(in crate::agent) ledger: Arc<Ledger>,
     pub(in crate::agent) owners: Arc<Owners>,
     pub(in crate::agent) deploy: Option<Deploy>,
+    /// See [`Recorder::may_adopt`].
+    pub(in crate::agent) may_adopt: bool,
     /// Whether a collected resource may have a secret.
     pub(in crate::agent) collects_secrets: bool,
     pub(in crate::agent) replacements: Replacements,
@@ -25,6 +27,7 @@ impl Safeguards {
             ledger: Arc::new(ledger),
             owners: Arc::default(),
             deploy: None,
+            may_adopt: false,
             collects_secrets: false,
             replacements: Replacements::new(),
             sets: Sets::default(),
@@ -50,7 +53,8 @@ impl Safeguards {
                 ledger: self.ledger.clone(),
                 deploy: self.deploy.clone(),
                 fields: vertex.fields.clone(),
-                is_gathered: self.owners.is_gathered(vertex),
+                is_collected: vertex.origin != Origin::Local,
+                may_adopt: self.may_adopt,
                 made: Default::default(),
                 owner: self.owners.clone().describer(vertex.clone()),
             })

@@ -13,6 +13,7 @@ use super::graph_file::read::ParsedFile;
 use quorate_base::events::{Action, Event, Kind, journal};
 use quorate_base::facts::Facts;
 use quorate_base::ident::counted;
+use quorate_exchange::desired::Planner;
 use quorate_resources::graph::Graph;
 use quorate_resources::kind::ledger::{Basis, Report, Verdict};
 use quorate_resources::undo::{Conditions, Coverage, InSource, Owners, SiteQueries, Undoer};
@@ -25,9 +26,17 @@ pub(super) struct Undos {
     pub(super) undoer: Undoer,
     /// The number of finished runs and of graphs when the results were last read.
     pub(super) settled_at: (u64, u64),
+    /// The digest of the site that the last agent has applied, until this one has run all of it.
+    pub(super) earlier_site: Option<Arc<str>>,
+    /// The number of the graph whose undos a dry run has last shown, and their conditions.
+    pub(super) previewed: Option<(u64, Conditions)>,
 }
 
 impl Undos {
+    pub(super) fn new(earlier_site: Option<Arc<str>>) -> Undos {
+        Undos { earlier_site, ..Undos::default() }
+    }
+
     pub(super) fn plan_again(&mut self) {
         self.undoer.plan_again();
     }
@@ -99,10 +108,11 @@ impl SiteQueries for HostSite<'_> {
     }
 }
 
-pub(super) fn owners(graph: Arc<Graph>, source: &ParsedFile) -> Owners {
+pub(super) fn owners(graph: Arc<Graph>, source: &ParsedFile, planner: &Planner) -> Owners {
     let secret = source.secret_holders().map(|it| it.resources.clone()).unwrap_or_default();
     let mut owners = Owners::new(graph, source.undo_policy().cloned().unwrap_or_default(), secret);
     owners.package_order = source.package_order();
+    owners.collected = Arc::new(planner.sources(&owners.policy.rules));
     owners
 }
 

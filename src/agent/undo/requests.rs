@@ -10,7 +10,7 @@ use quorate_base::secrets;
 use quorate_exchange::questions::WaitingUndo;
 use quorate_resources::graph::{Graph, Vertex};
 use quorate_resources::kind::ledger::{
-    Entry, Fate, Ledger, OtherChanges, Reason, Step, UNDO, UndoForecast,
+    Entry, Fate, Ledger, OtherChanges, Owner, Reason, Step, UNDO, UndoForecast,
 };
 use quorate_resources::kind::{Context, PathsInGraph};
 use quorate_resources::undo;
@@ -47,6 +47,12 @@ impl Preview {
         all
     }
 
+    /// The forecasts for a host that does not know which of its resources have changed.
+    pub(in crate::agent) async fn forecasts_on_own(self) -> Vec<UndoForecast> {
+        let all = Vec::from_iter(self.graph.vertices.values().map(|vertex| &**vertex));
+        self.forecasts(&all).await
+    }
+
     /// `changed` has the resources that are new, or have other fields.
     pub(in crate::agent) async fn forecasts(&self, changed: &[&Vertex]) -> Vec<UndoForecast> {
         let others = OtherChanges::of(changed.iter().copied());
@@ -59,6 +65,11 @@ impl Preview {
                 forecast =
                     UndoForecast { resource: step.resource, plan, ..UndoForecast::default() };
             }
+            // The paths matter only if the rest of the resource stays.
+            if !self.graph.vertices.contains_key(&Owner::parse(&forecast.resource)) {
+                forecast.paths.clear();
+            }
+            forecast.hide_secrets();
             all.push(UndoForecast { held: held.or(forecast.held.clone()), ..forecast });
         }
         all

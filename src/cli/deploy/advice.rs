@@ -1,22 +1,15 @@
 //! Advises a rollback that works as printed: it passes over a broken deploy, and has the code for
 //! the changes that need consent.
 
-use super::{consent, forecast, show};
+use super::{forecast, show};
+use crate::cli::consent;
 use crate::colour::Palette;
 use crate::fleet::connection::Connected;
 use crate::fleet::deploy::check::{ANSWER_LIMIT, Change, Checked, Depth, HostAnswers, check};
+use crate::fleet::deploy::harm_text;
 use crate::fleet::known::Known;
 use quorate_base::ident::{listed, shown};
-use quorate_exchange::deploy::harm::{Effect, Harms};
 use quorate_exchange::deploy::health::BrokenTarget;
-
-/// The harms that still need consent if the operator has named the deploy to take back. To revert
-/// its commit is then the purpose of the command.
-pub(super) fn beside_the_commit(harms: &Harms) -> Harms {
-    let mut others = harms.clone();
-    others.changes.retain(|change| change.effect != Effect::RevertsCommit);
-    others
-}
 
 /// Says that a deploy is broken.
 pub(super) fn finding(target: &BrokenTarget) -> String {
@@ -62,9 +55,11 @@ pub(super) async fn after_failure(id: u64, connected: &Connected) -> String {
     let mut lines = String::new();
     let mut flag = String::new();
     if let Some(checked) = check_rollback(id, to, &known, connected).await
-        && beside_the_commit(&checked.harms).need_consent()
+        && checked.harms.need_consent()
     {
-        lines = format!("the rollback below needs your consent:\n{}", listed_harms(&checked));
+        lines += "the rollback below needs your consent:\n";
+        lines += &harm_text::all_lines(&checked.harms, Palette::stdout());
+        lines += &forecast::lines(&checked);
         flag = consent::flag(&checked.harms);
     }
     let (emptied, is_only_deploy) = emptied_hosts(id, to, &known);
@@ -101,15 +96,6 @@ fn emptied_hosts(from: u64, to: Option<u64>, known: &Known) -> (Vec<&str>, bool)
     (emptied, after.newest().is_none())
 }
 
-fn listed_harms(checked: &Checked) -> String {
-    let harms = &checked.harms;
-    let palette = Palette::stdout();
-    consent::change_lines(harms, palette)
-        + &consent::command_lines(harms, palette)
-        + &consent::warnings(harms)
-        + &forecast::lines(checked)
-}
-
 /// Asks the hosts, as the rollback itself does. Only they know what was there before.
 async fn check_rollback(
     from: u64,
@@ -119,7 +105,7 @@ async fn check_rollback(
 ) -> Option<Checked> {
     let ids = known.deploys.roll_back_from(from, to).ok()?;
     let after = known.deploys.with_finished_rollbacks().without(&ids);
-    let change = Change { after: &after, new: None, depth: Depth::Changes };
+    let change = Change::new(&after, None, Depth::Changes);
     let store = &*connected.store;
     let mut checked = check(store, known, change).await.ok()?;
     let answers = HostAnswers::ask(store, known, &checked, (&after, None), ANSWER_LIMIT).await;

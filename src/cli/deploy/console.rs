@@ -2,34 +2,31 @@
 
 use std::collections::BTreeMap;
 
-use super::consent::{self, Consent};
-use super::{Output, Submit, accept, advice, progress, show};
+use super::{Approval, Output, Submit, accept, forecast, progress, show};
 use crate::cli::request::CommandError;
 use crate::cli::status;
+use crate::colour::Palette;
 use crate::fleet::connection::Connected;
 use crate::fleet::deploy::check::{Checked, returning_changes};
 use crate::fleet::deploy::driver::RolloutConsole;
 use crate::fleet::deploy::secrets::Secrets;
-use crate::fleet::deploy::{failed, names};
+use crate::fleet::deploy::{failed, harm_text, names};
 use crate::fleet::known::Known;
 use crate::protocol::status::Status;
 use crate::stderr::tell;
 use quorate_base::ident::{HostName, ResourceId, counted};
 use quorate_exchange::deploy::Directory;
-use quorate_exchange::deploy::consent::ShownCommands;
-use quorate_exchange::deploy::harm::Harms;
+use quorate_exchange::deploy::consent::PreviewRecord;
+use quorate_exchange::deploy::harm::{Effect, Harms};
 use quorate_exchange::deploy::rollout::{CheckPurpose, RolloutProgress};
 use quorate_exchange::exchange::convergence::FAILED_MAX;
-use quorate_resources::undo;
 
 pub(super) struct DeployConsole<'a, 'd> {
     pub(super) output: &'a Output,
     pub(super) connected: &'a Connected,
-    pub(super) consent: &'a Consent,
+    pub(super) approval: &'a Approval,
     /// `None` for `quorate deploy rollback`.
     pub(super) deploy: Option<&'a mut NewDeploy<'d>>,
-    /// Whether a rollback has `--from`.
-    pub(super) names_its_deploy: bool,
 }
 
 /// A directory to deploy, and what the operator has seen of its effects.
@@ -46,19 +43,46 @@ impl NewDeploy<'_> {
     /// Fails if the directory has a mistake, or undoes more than the flags allow.
     pub(super) fn accept(&self, checked: &Checked, output: &Output) -> Result<(), CommandError> {
         accept(checked, self.directory, output.json)?;
-        let limit = self.submit.allow_undo.unwrap_or(undo::LIMIT);
-        if let Some((count, host)) = &checked.most_undone
-            && *count > limit
-        {
+        if let Some(limit) = self.submit.allow_undo.filter(|limit| checked.most_undone > *limit) {
             // A typo may be the cause.
-            tell(checked.warnings.clone() + &consent::warnings(&checked.harms));
+            tell(checked.warnings.clone() + &harm_text::warnings(&checked.harms));
             return Err(failed(format!(
-                "this deploy undoes {} on {host}, and the limit is {limit}; read `quorate plan`, \
-                 then pass --allow-undo {count}",
-                counted(*count, "resource")
+                "this deploy undoes {} on a host, but --allow-undo is {limit}; read `quorate plan`",
+                counted(checked.most_undone, "resource")
             )));
         }
         Ok(())
+    }
+}
+
+impl DeployConsole<'_, '_> {
+    /// Shows the harmful changes, and adds the consent for them to `seen`.
+    async fn obtain_consent(
+        &self,
+        checked: &Checked,
+        mut seen: PreviewRecord,
+    ) -> Result<PreviewRecord, CommandError> {
+        let Approval { consent, yes } = self.approval;
+        let harms = &checked.harms;
+        tell(harm_text::all_lines(harms, Palette::stderr()) + &forecast::lines(checked));
+
+        // An earlier step may have confirmed the commands, and `accept` has checked the number.
+        let has_limit = self.deploy.as_ref().is_some_and(|it| it.submit.allow_undo.is_some());
+        let is_settled = harms.commands.iter().all(|command| seen.allows(command))
+            && harms.demanding().all(|change| has_limit && change.effect == Effect::UndoesMany);
+        if !is_settled {
+            consent.obtain(harms, *yes, self.output.json).await?;
+        }
+        seen.confirm(harms);
+
+        // Nobody knows what the undos do on a host that has not answered.
+        if consent.confirm.as_deref() == Some("all") {
+            let silent = checked.undone.iter().filter(|it| checked.unanswered.contains_key(it.0));
+            for (host, resources) in silent.chain(&checked.uncollected) {
+                resources.iter().for_each(|id| seen.confirm_undo(host, &id.to_string()));
+            }
+        }
+        Ok(seen)
     }
 }
 
@@ -90,16 +114,10 @@ impl RolloutConsole for DeployConsole<'_, '_> {
         &mut self,
         known: &Known,
         checked: &Checked,
-        seen: ShownCommands,
-    ) -> Result<ShownCommands, CommandError> {
+        seen: PreviewRecord,
+    ) -> Result<PreviewRecord, CommandError> {
         let output = self.output;
-        let Some(deploy) = &mut self.deploy else {
-            // A code always stands for all harms, as the plan has printed it.
-            let others = advice::beside_the_commit(&checked.harms);
-            let is_meant = self.names_its_deploy && !self.consent.has_code();
-            let harms = if is_meant && !others.need_consent() { &others } else { &checked.harms };
-            return self.consent.obtain(checked, harms, seen, output).await;
-        };
+        let Some(deploy) = &self.deploy else { return self.obtain_consent(checked, seen).await };
 
         let store = &*self.connected.store;
         tell(&checked.warnings);
@@ -111,10 +129,12 @@ impl RolloutConsole for DeployConsole<'_, '_> {
         output.progress(format_args!("checked   {}, no errors for {hosts}\n", deploy.directory));
         output.progress(show::undone(checked));
 
-        let seen = self.consent.obtain(checked, &checked.harms, seen, output).await?;
-        deploy.undone.clone_from(&checked.undone);
-        deploy.harms.clone_from(&checked.harms);
+        let seen = self.obtain_consent(checked, seen).await?;
         deploy.secrets.remember_keys(known, store).await?;
+        if let Some(deploy) = &mut self.deploy {
+            deploy.undone = checked.all_undone();
+            deploy.harms.clone_from(&checked.harms);
+        }
         Ok(seen)
     }
 

@@ -28,11 +28,6 @@ pub(super) fn lines(checked: &Checked) -> String {
     for (host, id, text) in warnings(checked) {
         rows.push((host.to_string(), format!("{}: {}", shown_path(&id.to_string()), plain(text))));
     }
-    for (host, id) in &checked.overwritten {
-        let resource = shown_path(&id.to_string());
-        let text = format!("{resource} loses `once`, so it overwrites what others have changed");
-        rows.push((host.to_string(), text));
-    }
     for change in &checked.harms.guessed {
         if checked.forecasts.contains_key(&change.host) {
             let resource = shown_path(&change.subject);

@@ -14,6 +14,7 @@ use crate::fleet::known::{read_deploys, read_directory};
 use crate::stderr::tell;
 use quorate_exchange::deploy::Directory;
 use quorate_exchange::deploy::contents::is_repository;
+use quorate_exchange::deploy::marks_directory;
 use quorate_exchange::deploy::sealed::Sealed;
 
 /// Linux's limit on the length of a file name, in bytes.
@@ -66,6 +67,9 @@ fn write<'a>(
         let at = path.join(below);
         let folder = at.parent().unwrap_or(path);
         fs::create_dir_all(folder).map_err(|why| unwritable(folder, &why))?;
+        if marks_directory(below) {
+            continue;
+        }
         let bytes = files.read(below).unwrap_or_default();
         fs::write(&at, bytes).map_err(|why| unwritable(&at, &why))?;
         if files.is_executable(below) {

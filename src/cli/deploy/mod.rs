@@ -3,7 +3,6 @@
 //! preview and roll back deploys.
 
 mod advice;
-mod consent;
 mod console;
 mod forecast;
 mod get;
@@ -12,7 +11,7 @@ mod outcome;
 mod plan;
 mod progress;
 mod rollback;
-mod show;
+pub(super) mod show;
 mod steps;
 mod submit;
 mod undone;
@@ -217,12 +216,12 @@ struct Submit {
     /// pointer or a file with a merge conflict
     #[arg(long)]
     allow_incomplete: bool,
-    /// Let each host undo up to this many resources that you have removed from the site. If there
-    /// are more, the host waits for you to decide with `quorate undo` [default: 10]
+    /// Let each host undo up to this many resources that you have removed from the site. Without
+    /// this flag, more than 10 need your consent
     #[arg(long, value_name = "NUMBER")]
     allow_undo: Option<usize>,
     #[command(flatten)]
-    consent: consent::Consent,
+    approval: Approval,
     /// Decrypt the site's secrets with the private key in this file. The program `age` must be
     /// installed
     ///
@@ -234,6 +233,17 @@ struct Submit {
     /// you reinstalled the hosts
     #[arg(long, value_name = "HOST", value_delimiter = ',', value_parser = HostName::parse)]
     accept_new_key: Vec<HostName>,
+}
+
+/// The flags for harmful changes.
+#[derive(clap::Args)]
+struct Approval {
+    #[command(flatten)]
+    consent: super::consent::Consent,
+    /// Never prompt. This flag does not confirm harmful changes: if they need confirmation, the
+    /// command fails unless you pass --confirm
+    #[arg(shared = Flag::Yes)]
+    yes: bool,
 }
 
 #[derive(clap::Args)]

@@ -4,10 +4,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::{
-    Output, READ_EXIT_CODES, Submit, accept, chosen, consent, live, read_source, show,
-    some_host_follows, steps, with_new,
+    Output, READ_EXIT_CODES, Submit, accept, chosen, live, read_source, show, some_host_follows,
+    steps, with_new,
 };
 use crate::cli::connection::Connection;
+use crate::cli::consent;
 use crate::cli::flags::{self, Flag, Shared as _};
 use crate::cli::outcome::{CommandResult, Completed};
 use crate::cli::request::CommandError;
@@ -16,12 +17,11 @@ use crate::fleet::deploy::check::{
     ANSWER_LIMIT, Change, Checked, Depth, HostAnswers, check, returning_changes,
 };
 use crate::fleet::deploy::secrets::Secrets;
-use crate::fleet::deploy::{names, source};
+use crate::fleet::deploy::{harm_text, names, source};
 use crate::fleet::known::Known;
 use crate::stderr::tell;
 use quorate_base::duration;
 use quorate_exchange::deploy::Step;
-use quorate_resources::undo;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -127,13 +127,13 @@ impl Plan {
         }
 
         let (id, after) = with_new(&known, &source.directory, on.clone(), &connected.by);
-        let change = Change { after: &after, new: Some((id, &source)), depth: Depth::Changes };
+        let change = Change::new(&after, Some((id, &source)), Depth::Changes);
         let mut checked = check(store, &known, change).await?;
         accept(&checked, &source.directory, self.json)?;
         tell(&checked.warnings);
         tell(returning_changes(store, &known, &source.directory, &checked.hosts).await?);
         tell(checked.turn_warnings(&known));
-        tell(consent::warnings(&checked.harms));
+        tell(harm_text::warnings(&checked.harms));
 
         let changed = secrets.changed_keys();
         if !changed.is_empty() {
@@ -190,9 +190,6 @@ impl Plan {
         advised += &self.rollout_flags;
         if self.allow_incomplete {
             advised += " --allow-incomplete";
-        }
-        if let Some((count, _)) = checked.most_undone.as_ref().filter(|it| it.0 > undo::LIMIT) {
-            advised += &format!(" --allow-undo {count}");
         }
         advised + &consent::flag(&checked.harms)
     }

@@ -3,10 +3,11 @@
 use std::io::IsTerminal as _;
 use std::time::Duration;
 
-use super::{Output, advice, consent, forecast, outcome, show};
+use super::{Output, advice, forecast, outcome, show};
 use crate::colour::Palette;
 use crate::fleet::ask::plain;
 use crate::fleet::deploy::check::Checked;
+use crate::fleet::deploy::harm_text;
 use crate::fleet::deploy::names;
 use crate::stderr::tell;
 use quorate_base::ident::{HostName, shown};
@@ -63,7 +64,7 @@ pub(super) fn print(progress: RolloutProgress, checked: &Checked, output: &Outpu
             tell("warning: no deploy is left, so the hosts manage nothing until the next deploy\n");
         }
         RolloutProgress::TurningBack(harms) => {
-            tell(consent::change_lines(&harms, palette) + &forecast::lines(checked));
+            tell(harm_text::change_lines(&harms, palette) + &forecast::lines(checked));
         }
         RolloutProgress::MarkedRolledBack(ids) => {
             output.progress(format_args!("deploy {}  rolled back\n", show::numbers(&ids)));

@@ -3,9 +3,9 @@
 
 use serde_json::{Value as Json, json};
 
-use super::consent::{self, Consent};
 use super::console::DeployConsole;
-use super::{EXIT_HOSTS, Output, outcome, show, steps};
+use super::{Approval, EXIT_HOSTS, Output, outcome, show, steps};
+use crate::cli::consent;
 use crate::cli::flags::{Flag, Shared as _};
 use crate::cli::outcome::{CommandResult, Completed};
 use crate::fleet::connection::Connected;
@@ -32,8 +32,7 @@ pub(super) struct Options {
     #[arg(value_name = "NUMBER")]
     pub(super) to: Option<u64>,
     /// Roll back only this deploy, which must be the newest one. If that deploy was already rolled
-    /// back, the command just finishes the remaining steps of that rollback. With this flag,
-    /// reverting a Git commit needs no confirmation
+    /// back, the command just finishes the remaining steps of that rollback
     #[arg(long, value_name = "NUMBER")]
     from: Option<u64>,
     /// Roll back in steps, such as `1,10%,all`, instead of on all hosts at once
@@ -56,7 +55,7 @@ pub(super) struct Options {
     #[arg(long, requires = "dry_run")]
     pub(super) diff: bool,
     #[command(flatten)]
-    consent: Consent,
+    approval: Approval,
 }
 
 pub(super) async fn run(
@@ -73,13 +72,8 @@ pub(super) async fn run(
     let steps = steps::resolve_for_rollback(&options.steps, &known, &*connected.store).await?;
     let settings = output.settings(&steps, connected);
     let machine = RolloutMachine::new(RolloutGoal::Rollback(request), settings);
-    let mut console = DeployConsole {
-        output,
-        connected,
-        consent: &options.consent,
-        deploy: None,
-        names_its_deploy: options.from.is_some(),
-    };
+    let mut console =
+        DeployConsole { output, connected, approval: &options.approval, deploy: None };
     let mut driver = RolloutDriver::new(connected, known, None);
     match driver.run(machine, &mut console).await.map_err(outcome::error)? {
         RolloutOutcome::AlreadyRolledBack(from) => {

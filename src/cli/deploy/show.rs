@@ -6,12 +6,15 @@ use std::path::Path;
 
 use serde_json::{Value as Json, json};
 
-use super::{consent, forecast, now_seconds};
+use super::{forecast, now_seconds};
+use crate::cli::consent;
 use crate::cli::request::table;
 use crate::colour::{Palette, Tone};
 use crate::fleet::ask::plain;
 use crate::fleet::deploy::check::Checked;
+use crate::fleet::deploy::harm_text;
 use crate::fleet::deploy::secrets::NewReaders;
+use crate::fleet::deploy::source::shown_path;
 use crate::fleet::known::Known;
 use crate::protocol::status;
 use crate::stderr::tell;
@@ -32,7 +35,7 @@ const MESSAGE_MAX: usize = 200;
 
 const LEFT_IN_PLACE: &str = "\
 to remove what is left, deploy it with `state: absent`; to restore it, deploy its old value
-`quorate events --drift` names the copies of overwritten files";
+`quorate events --drift` names the copies of overwritten files\n";
 
 pub(super) fn document(document: &Json) -> String {
     format!("{document}\n")
@@ -287,9 +290,15 @@ fn change_lines(groups: &[(String, Vec<ChangeLine>)], palette: Palette) -> Strin
 }
 
 /// Lists what the hosts undo for a new deploy, and which undos they hold.
-pub(super) fn undone(checked: &Checked) -> String {
-    let lists =
-        checked.undone.iter().map(|(host, all)| (host.to_string(), first_names(all.iter())));
+pub(in crate::cli) fn undone(checked: &Checked) -> String {
+    let mut lists = Vec::new();
+    for (host, resources) in checked.all_undone() {
+        let name = |id: &ResourceId| match checked.undone_paths(&host, id) {
+            Some(paths) => format!("{paths} of {id}"),
+            None => id.to_string(),
+        };
+        lists.push((host.to_string(), first_names(resources.iter().map(name))));
+    }
     let line = |(hosts, names)| format!("undoes    {names} on {hosts}\n");
     let mut text: String = grouped(lists).into_iter().map(line).collect();
 
@@ -306,9 +315,10 @@ pub(super) fn undone(checked: &Checked) -> String {
     text
 }
 
-pub(super) fn first_names<'r>(mut resources: impl Iterator<Item = &'r ResourceId>) -> String {
+pub(super) fn first_names(mut resources: impl Iterator<Item = impl ToString>) -> String {
     const NAMED: usize = 20;
-    let mut names = Vec::from_iter(resources.by_ref().take(NAMED).map(|id| shown(&id.to_string())));
+    let mut names =
+        Vec::from_iter(resources.by_ref().take(NAMED).map(|id| shown_path(&id.to_string())));
     let more = resources.count();
     if more > 0 {
         names.push(format!("{more} more"));
@@ -326,8 +336,6 @@ pub(super) fn dropped(checked: &Checked) -> String {
     let mut text = change_lines(&changes(checked, false, gone), Palette::stderr());
     if has_files {
         text += LEFT_IN_PLACE;
-        text +=
-            if checked.leaves_undoing_site { "\n" } else { "; `rollback: undo` does all this\n" };
     }
     text
 }
@@ -399,7 +407,7 @@ pub(super) fn rollback_plan(
     } else {
         change_lines(&groups, Palette::stdout())
     };
-    lines += &consent::change_lines(&checked.harms, Palette::stdout());
+    lines += &harm_text::change_lines(&checked.harms, Palette::stdout());
     lines += &forecast::lines(checked);
     lines.extend((0..steps.len()).map(|at| rollback_step(steps, at)));
     let flags = consent::flag(&checked.harms) + &steps_flag(&options.steps);
@@ -443,7 +451,7 @@ pub(super) fn plan(
         true => "nothing would change\n".to_owned(),
         false => change_lines(&groups, Palette::stdout()),
     });
-    text += &consent::change_lines(&checked.harms, Palette::stdout());
+    text += &harm_text::change_lines(&checked.harms, Palette::stdout());
     text += &forecast::lines(checked);
     text.extend(readers.iter().map(NewReaders::to_string));
     let own = known.hosts.iter().filter(|(_, host)| !host.follows());

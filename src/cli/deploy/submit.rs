@@ -8,12 +8,12 @@ use serde_json::{Value as Json, json};
 
 use super::console::{DeployConsole, NewDeploy};
 use super::{
-    EXIT_HOSTS, Output, Submit, advice, chosen, consent, outcome, read_source, show,
-    some_host_follows, steps, with_new,
+    EXIT_HOSTS, Output, Submit, advice, chosen, outcome, read_source, show, some_host_follows,
+    steps, with_new,
 };
 use crate::cli::outcome::{CommandResult, Completed};
 use crate::cli::request::CommandError;
-use crate::cli::{flags, remote};
+use crate::cli::{consent, flags, remote};
 use crate::colour::Palette;
 use crate::fleet::connection::Connected;
 use crate::fleet::deploy::check::{Change, Depth, check};
@@ -69,7 +69,7 @@ pub(super) async fn run(
     if let Some(error) = seal_error {
         // Report the mistakes in the site first. They need no key.
         let (id, after) = with_new(&known, &source.directory, on, &connected.by);
-        let change = Change { after: &after, new: Some((id, &source)), depth: Depth::Mistakes };
+        let change = Change::new(&after, Some((id, &source)), Depth::Mistakes);
         deploy.accept(&check(&*connected.store, &known, change).await?, output)?;
         return Err(error);
     }
@@ -87,14 +87,8 @@ pub(super) async fn run(
     };
     let settings = output.settings(&steps, connected);
     let machine = RolloutMachine::new(RolloutGoal::Deploy(Box::new(request)), settings);
-    let consent = &submit.consent;
-    let mut console = DeployConsole {
-        output,
-        connected,
-        consent,
-        deploy: Some(&mut deploy),
-        names_its_deploy: false,
-    };
+    let approval = &submit.approval;
+    let mut console = DeployConsole { output, connected, approval, deploy: Some(&mut deploy) };
     let mut driver = RolloutDriver::new(connected, known, Some(&source));
     let ended = driver.run(machine, &mut console).await;
     if let Err(RolloutError {

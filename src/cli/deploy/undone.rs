@@ -23,7 +23,11 @@ impl Undos {
             let mut lines = Vec::from_iter(
                 (!undone.is_empty()).then(|| format!("undone: {}", undone.join(", "))),
             );
-            lines.extend(of(Action::Kept).map(|event| format!("not undone: {}", event.text)));
+            for event in of(Action::Kept) {
+                // The event about the copy of an original says nothing about an undo.
+                let prefix = if event.copy.is_some() { "" } else { "not undone: " };
+                lines.push(format!("{prefix}{}", event.text));
+            }
             let more = events.len() - undone.len() - of(Action::Kept).count();
             lines.extend((more > 0).then(|| format!("and {more} more; see `quorate events`")));
             (host, lines)

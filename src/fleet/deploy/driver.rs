@@ -15,7 +15,7 @@ use crate::fleet::connection::Connected;
 use crate::fleet::known::{Known, read_deploys, silent};
 use crate::protocol::status::Status;
 use crate::stderr::tell;
-use quorate_exchange::deploy::consent::ShownCommands;
+use quorate_exchange::deploy::consent::PreviewRecord;
 use quorate_exchange::deploy::rollout::{
     CheckPurpose, CheckRequest, DeployUpload, RolloutCluster, RolloutEffect, RolloutError,
     RolloutEvent, RolloutMachine, RolloutOutcome, RolloutPrediction, RolloutProgress,
@@ -37,8 +37,8 @@ pub(crate) trait RolloutConsole {
         &mut self,
         known: &Known,
         checked: &Checked,
-        seen: ShownCommands,
-    ) -> Result<ShownCommands, CommandError>;
+        seen: PreviewRecord,
+    ) -> Result<PreviewRecord, CommandError>;
 
     /// The lines that explain the failures of a host.
     fn errors(&self, status: &Status) -> Vec<String>;
@@ -245,7 +245,7 @@ impl<'a> RolloutDriver<'a> {
             CheckPurpose::Rollback => Depth::Changes,
             CheckPurpose::RollbackInSteps => Depth::ChangesAndSteps,
         };
-        let change = Change { after: &request.after, new: request.new.zip(self.source), depth };
+        let change = Change::new(&request.after, request.new.zip(self.source), depth);
         self.checked = check(store, &self.known, change).await?;
         console.review(request.purpose, &self.checked)?;
         self.ask_about_undos(&request).await;
@@ -255,7 +255,7 @@ impl<'a> RolloutDriver<'a> {
         if request.new.is_none() {
             self.mover.abandon();
             // A failure to warn must not prevent a rollback.
-            drop(secrets::warn_about_old_keys(&self.known, &request.after, store).await);
+            drop(secrets::warn_about_lacking_secrets(&self.known, &request.after, store).await);
         }
 
         let checked = &self.checked;
@@ -267,7 +267,8 @@ impl<'a> RolloutDriver<'a> {
             old_failures: checked.old_failures.clone(),
             collectors: checked.collectors.clone(),
             damaged: checked.damaged.clone(),
-            may_undo: checked.records,
+            most_undone: checked.most_undone,
+            withdrawals: checked.withdrawals.clone(),
             harms: checked.harms.clone(),
         })))
     }

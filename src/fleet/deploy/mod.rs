@@ -6,6 +6,7 @@ use quorate_base::ident::HostName;
 
 pub(crate) mod check;
 pub(crate) mod driver;
+pub(crate) mod harm_text;
 mod healthy;
 pub(crate) mod inquiry;
 mod moves;

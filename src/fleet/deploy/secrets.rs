@@ -1,5 +1,6 @@
 //! Seals the secrets of a site for the hosts that may read them.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::Path;
@@ -22,7 +23,7 @@ use quorate_exchange::deploy::sealed::{Sealed, Wanted};
 use quorate_exchange::deploy::{DeployRecord, Deploys, Directory};
 use quorate_exchange::exchange::records::keys;
 use quorate_exchange::exchange::sealing::Keys;
-use quorate_site::expand::outline_of_secret;
+use quorate_site::expand::{Secret, outline_of_secret};
 
 /// The secrets of a new deploy, before they are sealed.
 #[derive(Default)]
@@ -238,7 +239,7 @@ async fn sealed_in(
 }
 
 /// Warns about the hosts that cannot open the secrets of the deploy that a rollback gives them.
-pub(crate) async fn warn_about_old_keys(
+pub(crate) async fn warn_about_lacking_secrets(
     known: &Known,
     after: &Deploys,
     store: &dyn Store,
@@ -254,16 +255,40 @@ pub(crate) async fn warn_about_old_keys(
             returning.entry(id).or_default().push(name.clone());
         }
     }
-    for (id, mut hosts) in returning {
-        let sealed = sealed_in(Some(id), known, store).await?.keys();
-        hosts.retain(|host| {
-            sealed.get(host).zip(keys.get(host, known.auth_since)).is_some_and(|(a, b)| a != b)
-        });
-        if !hosts.is_empty() {
+
+    for (id, hosts) in returning {
+        let Ok(directory) = read_directory(store, &known.deploys, id).await? else { continue };
+        let sites = crate::fleet::select::sites(&directory);
+        let mut running: BTreeMap<Option<u64>, Sealed> = BTreeMap::new();
+        let mut lacking = Vec::new();
+        for host in hosts {
+            let Some(site) = directory.graph_file(&host).and_then(|name| sites.get(name)) else {
+                continue;
+            };
+            let runs = known.hosts[&host].runs();
+            if let Entry::Vacant(place) = running.entry(runs) {
+                place.insert(sealed_in(runs, known, store).await?);
+            }
+
+            // The host does the same.
+            let mut sealed = Sealed::of(&directory);
+            sealed.borrow(&running[&runs], &host);
+            let key = keys.get(&host, known.auth_since);
+            let can_open = |secret: &&Secret| {
+                sealed
+                    .key_of(&secret.path, &host)
+                    .is_some_and(|own| key.is_none_or(|it| *it == own))
+            };
+            if !known.preview(&host, |host| site.secrets_of(host)).iter().all(can_open) {
+                lacking.push(host);
+            }
+        }
+        if !lacking.is_empty() {
             tell(format_args!(
-                "warning: the secrets of deploy {id} are sealed for an earlier key of {}; deploy \
-                 its files again, which `quorate deploy get` fetches\n",
-                names(&hosts)
+                "warning: {} cannot return to deploy {id}, whose secrets are sealed for other hosts \
+                 or for an earlier key; to give all hosts its files, run `quorate deploy get {id} \
+                 deploy-{id} && quorate deploy --again --age-identity FILE deploy-{id}`\n",
+                names(&lacking)
             ));
         }
     }

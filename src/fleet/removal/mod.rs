@@ -12,6 +12,7 @@ use self::plan::{Situation, Way};
 use super::CommandError;
 use super::ask::{NoAnswer, plain};
 use super::connection::{self, Connected};
+use super::deploy::check::{Change, Checked, Depth, check};
 use super::invitation::voter_urls;
 use super::known::{Known, read_key, silent};
 use super::progress::Waiting;
@@ -190,6 +191,14 @@ impl Removal {
 
     fn way(&self) -> Way {
         self.situation.way(self.ssh.is_some())
+    }
+
+    /// What the other hosts lose with the exports of this one.
+    pub(crate) async fn losses(&self) -> Result<Checked, CommandError> {
+        let store = &*self.link.store;
+        let known = Known::read(store).await?;
+        let unchanged = Change::new(&known.deploys, None, Depth::Mistakes);
+        check(store, &known, Change { removed_host: Some(&self.host), ..unchanged }).await
     }
 
     pub(crate) fn steps(&self) -> Vec<String> {

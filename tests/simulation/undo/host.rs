@@ -173,7 +173,7 @@ impl Host {
             lacks_declarations: self.faults.undeclared.is_some(),
             is_paused: self.faults.is_paused,
             is_graph_outdated: self.faults.lacks_exports,
-            old_runs: BTreeSet::new(),
+            ..Conditions::default()
         };
         Inputs { owners: self.process.owners.clone(), conditions }
     }
@@ -301,8 +301,13 @@ impl Host {
                 *unread = None;
                 let plans =
                     matches!(event, Event::Graph { .. } | Event::Changed(_) | Event::Saved(_));
-                let effects =
-                    undoer.step(self.ledger.view(&self.handle), &self.deploy.edition, event);
+                let view = self.ledger.view(&self.handle);
+                let mut effects = undoer.step(view, &self.deploy.edition, event);
+                // The operator has seen the dry run of each deploy that has reached the host.
+                if let [Effect::Examine(_)] = effects[..] {
+                    let no_surprise = Event::Examined(BTreeSet::new());
+                    effects = undoer.step(view, &self.deploy.edition, no_surprise);
+                }
                 if plans && let Some(Effect::Save(revision)) = effects.last() {
                     check_same_plan(revision, &whole, self.seed);
                 }
@@ -326,7 +331,7 @@ impl Host {
                 Effect::Report(report) if report.verdict == Verdict::Kept => {
                     self.kept.insert(object_of(&Owner::parse(&report.resource)));
                 }
-                Effect::Report(_) => {}
+                Effect::Report(_) | Effect::Examine(_) => {}
             }
         }
         Ok(())

@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use dice::Dice;
 use quorate::agent::deploys::selection::Selection;
-use quorate::deploy::consent::{ShownCommands, UndoCommand};
+use quorate::deploy::consent::{PreviewRecord, UndoCommand};
+use quorate::deploy::harm::Harms;
 use quorate::deploy::{DeployRecord, Deploys, RolledBack, RunningDeploy};
 use quorate::ident::HostName;
 use quorate::kind::ledger::{Deploy, Revision};
-use quorate_resources::undo::consent::fingerprint;
+use quorate_resources::undo::consent::{fingerprint, site_subject};
 use quorate_resources::undo::{Conditions, Event, History, Undoer};
 
 use super::host::{Faults, Host};
@@ -20,6 +21,8 @@ use super::site::{COMMANDS, Edition, OBJECTS, Object};
 pub(super) struct Showing {
     pub(super) commands: Vec<Object>,
     pub(super) is_confirmed: bool,
+    /// The name of the site that it may replace.
+    replaces: &'static str,
 }
 
 #[derive(Clone, Debug)]
@@ -51,18 +54,22 @@ impl StoredDeploy {
         Deploy::new(self.id, &self.digest())
     }
 
-    fn shown(&self, showing: &Showing) -> ShownCommands {
-        let mut shown = ShownCommands::default();
+    fn shown(&self, showing: &Showing) -> PreviewRecord {
+        let mut shown = PreviewRecord::default();
+        if !showing.is_confirmed {
+            return shown;
+        }
+        let mut harms = Harms::default();
         for vertex in showing.commands.iter().map(|object| self.edition.resource(*object)) {
-            let command = UndoCommand {
+            harms.commands.push(UndoCommand {
                 host: host_name(),
                 resource: vertex.id.clone(),
                 text: String::new(),
                 fingerprint: fingerprint(&vertex.fields),
-                demand: None,
-            };
-            shown.add(&[command], showing.is_confirmed);
+            });
         }
+        shown.confirm(&harms);
+        shown.confirm_undo(&host_name(), &site_subject(showing.replaces));
         shown
     }
 
@@ -188,7 +195,8 @@ impl Operator {
     fn showing(&self, next: &Edition, is_confirmed: bool) -> Showing {
         let traits = self.host.traits;
         let left = &self.newest().edition.declared(traits) - &next.declared(traits);
-        Showing { commands: left.range(COMMANDS).copied().collect(), is_confirmed }
+        let replaces = self.newest().edition.graph;
+        Showing { commands: left.range(COMMANDS).copied().collect(), is_confirmed, replaces }
     }
 
     /// The deployer may overlook the host, and the user may not confirm.

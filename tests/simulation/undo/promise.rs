@@ -23,7 +23,6 @@ pub(super) struct Provenance {
     made_by: u64,
     /// The last deploy that has declared it on this host.
     declared_by: u64,
-    demands_consent: bool,
     /// Whether its undo has been allowed since that declaration.
     is_allowed: bool,
 }
@@ -62,7 +61,6 @@ impl Host {
                 let new = Provenance {
                     made_by: old.map_or(self.deploy.id, |old| old.made_by),
                     declared_by: self.deploy.id,
-                    demands_consent: self.deploy.edition.demands_consent,
                     is_allowed: false,
                 };
                 self.ledger.provenance.insert(entry.n, new);
@@ -83,9 +81,8 @@ impl Host {
         }
     }
 
-    /// Whether a user has seen the command since its last declaration, or its deploy has failed.
+    /// Whether a user has confirmed the command since its last declaration, or its deploy has failed.
     fn has_consent(&self, command: Object, of: &Provenance) -> bool {
-        let needs_confirmation = of.demands_consent || self.deploy.edition.demands_consent;
         self.known.iter().any(|deploy| {
             let showing = match &deploy.rollback {
                 Some(rollback) if rollback.is_automatic => return deploy.id == of.made_by,
@@ -93,7 +90,7 @@ impl Host {
                 None if deploy.id > of.declared_by => &deploy.showing,
                 _ => return false,
             };
-            showing.commands.contains(&command) && (showing.is_confirmed || !needs_confirmation)
+            showing.commands.contains(&command) && showing.is_confirmed
         })
     }
 

@@ -182,7 +182,7 @@ fn outcome_of(reading: Reading, me: &ThisHost) -> (Outcome, Option<Arc<Program>>
     let host = expand::Host { me, facts: &Facts::default(), private: None };
     let expansion = source.for_host(host, &mut memo);
     report += &render(&expansion.findings);
-    report += &format!("{:?} {:?}", source.has_undo_keys(), source.paths());
+    report += &format!("{:?}", source.paths());
 
     let compiled = expansion.program.as_ref().and_then(|program| compile(program, &[]).ok());
     let graph = compiled.map(|compiled| Arc::new(compiled.graph));
@@ -282,6 +282,9 @@ impl Host<'_> {
         self.settlement = None;
         let is_idle = matches!(event, Event::Idle(_));
         let mut effects = self.with_view(|undoer, view| undoer.step(view, draft, event));
+        if let [Effect::Examine(_)] = effects[..] {
+            return self.feed(Event::Examined(BTreeSet::new()), inputs, draft);
+        }
         let Some(Effect::Save(revision)) = effects.pop() else { return };
         if !is_idle {
             check_same_plan(&revision, &whole, self.seed);

@@ -100,14 +100,13 @@ impl Traits {
 #[derive(Clone, Debug)]
 pub(super) struct Edition {
     objects: BTreeSet<Object>,
-    graph: &'static str,
+    pub(super) graph: &'static str,
     /// Which of their two names the resources have.
     naming: usize,
     variant: usize,
     has_empty_role: bool,
     pub(super) forgets: Option<Object>,
     pub(super) when: UndoWhen,
-    pub(super) demands_consent: bool,
 }
 
 impl Edition {
@@ -124,7 +123,6 @@ impl Edition {
             has_empty_role: dice.one_in(20),
             forgets: dice.one_in(10).then(|| dice.index(MANY.start)),
             when: if dice.one_in(8) { UndoWhen::RolledBack } else { UndoWhen::Gone },
-            demands_consent: dice.one_in(4),
         }
     }
 
@@ -153,8 +151,7 @@ impl Edition {
 
     pub(super) fn owners(&self, objects: &BTreeSet<Object>) -> Arc<Owners> {
         let mut graph = Graph { name: self.graph.to_owned(), ..Graph::default() };
-        let mut policy =
-            UndoPolicy { demands_consent: self.demands_consent, ..UndoPolicy::default() };
+        let mut policy = UndoPolicy::default();
         policy.empty_roles.extend(self.has_empty_role.then(|| ROLE.to_owned()));
         policy.forget.extend(self.forgets.map(|object| self.resource(object).id.to_string()));
 

@@ -13,7 +13,7 @@ use serde_json::Value;
 pub const COMMAND_LIMIT: Duration = Duration::from_secs(660);
 /// The start of a command that deploys a directory from [`unpack_and_run`].
 pub const DEPLOY: &str = "cd /var/lib/quorate-test; PATH=$PWD/age/usr/bin:$PATH \
-    quorate deploy --allow-undo 100000 --age-identity key";
+    quorate deploy --age-identity key";
 
 /// Unpacks the sites, and encrypts their secrets with a key of the node. `age` is only extracted,
 /// because the agent may be holding the lock of apt.

@@ -178,6 +178,9 @@ pub enum Conflict {
 /// What happens to a resource whose export was withdrawn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Gone {
+    /// The default. A site undoes the resource if a deploy has withdrawn the export, or if its host
+    /// is removed. In any other case, this acts like `Forget`.
+    Undo,
     /// The resource is no longer managed and stays unchanged.
     Forget,
     /// The resource is still managed, with its last values.
@@ -209,6 +212,8 @@ impl Wait {
 pub struct Expect {
     /// The minimum number of exports.
     pub min: usize,
+    /// Whether the rule has `min: 0`, so that a change may empty it without consent.
+    pub may_be_empty: bool,
     /// The maximum number of exports.
     pub max: Option<usize>,
     /// The largest share of the exports that may disappear at once, in percent.

@@ -27,16 +27,16 @@ pub struct UndoTerms {
 /// The terms of all resources of a host.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UndoPolicy {
-    /// A resource is missing here if no key says anything about it.
+    /// Empty for a plain graph file, which is never undone.
     pub resources: QuickMap<ResourceId, UndoTerms>,
     /// The files among them that a collect rule gathers.
     pub gathered: BTreeSet<ResourceId>,
+    /// The rules whose resources are undone when their exports are withdrawn for good.
+    pub rules: BTreeSet<Arc<str>>,
     /// The entries of `forget`.
     pub forget: BTreeSet<String>,
     /// The roles of the host whose file is empty, as `role:ROLE`.
     pub empty_roles: BTreeSet<String>,
-    /// Whether the site has `undocmd: confirm` or `confirm: true`.
-    pub demands_consent: bool,
 }
 
 impl UndoPolicy {

@@ -1,16 +1,20 @@
-//! Records which `undocmd`s a deploy or a rollback has shown to its user, and for which hosts.
+//! Records what the preview of a deploy or a rollback has settled: the undos that its user has
+//! confirmed for each host, and the exports that it withdraws.
 //!
-//! The record is a fingerprint: a digest of `undocmd`, `cwd`, `env` and `user`. If these contain
-//! the value of an output, it is a digest of the resource's name instead. The operator's machine
-//! does not know that value, and its digest could help to guess a password.
+//! An undo is recorded as a fingerprint. That of a command is a digest of `undocmd`, `cwd`, `env`
+//! and `user`. If these contain the value of an output, it is a digest of the resource's name, as
+//! for any other undo. The operator's machine does not know that value, and its digest could help
+//! to guess a password.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::harm::{Effect, Harms};
 use super::{Deploys, RunningDeploy};
 use quorate_base::ident::{HostName, ResourceId};
-use quorate_resources::undo::consent::Notice;
+use quorate_resources::undo::consent::{Notice, fingerprint_by_name};
 
 /// An `undocmd` that a deploy or a rollback would run on one host.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,72 +24,100 @@ pub struct UndoCommand {
     /// The command, with placeholders for secrets and outputs.
     pub text: String,
     pub fingerprint: String,
-    /// Why the user must confirm the command. `None` if a warning is enough.
-    pub demand: Option<Demand>,
-}
-
-/// Why a command or another harmful change needs consent.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Demand {
-    /// The host's current or new deploy has `confirm: true`, or `undocmd: confirm` for a command.
-    Site,
-    /// The undo follows from this name, which matches no host.
-    UnmatchedName(String),
 }
 
 /// The names of the hosts for each fingerprint.
-type Commands = BTreeMap<String, BTreeSet<String>>;
+type Fingerprints = BTreeMap<String, BTreeSet<String>>;
 
-/// The commands that a user has seen. The store gets only their fingerprints.
+/// For each export or whole topic of a host: true if a change withdraws it, and false if it brings
+/// it back. The keys are `HOST/CHANNEL/KIND/NAME` and `HOST/CHANNEL/KIND`.
+pub type Withdrawals = BTreeMap<String, bool>;
+
+/// What the hosts must know about the preview of a change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ShownCommands {
-    /// Shown with a warning.
+pub struct PreviewRecord {
+    /// The commands that a record of generation 1 has only warned about. They are no consent.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    shown: Commands,
-    /// Shown, and allowed by the user.
+    shown: Fingerprints,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    confirmed: Commands,
+    confirmed: Fingerprints,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub withdrawals: Withdrawals,
 }
 
-impl ShownCommands {
-    pub fn add(&mut self, commands: &[UndoCommand], is_confirmed: bool) {
-        let all = if is_confirmed { &mut self.confirmed } else { &mut self.shown };
-        for command in commands {
-            all.entry(command.fingerprint.clone()).or_default().insert(command.host.to_string());
+impl PreviewRecord {
+    /// Notes that the user has confirmed all these changes.
+    pub fn confirm(&mut self, harms: &Harms) {
+        for command in &harms.commands {
+            self.add(&command.host, command.fingerprint.clone());
         }
-    }
-
-    /// Adds what the user of another command has seen for the same deploy.
-    pub fn merge(&mut self, other: &ShownCommands) {
-        let lists = [(&mut self.shown, &other.shown), (&mut self.confirmed, &other.confirmed)];
-        for (own, more) in lists {
-            for (fingerprint, hosts) in more {
-                own.entry(fingerprint.clone()).or_default().extend(hosts.iter().cloned());
-            }
-        }
-    }
-
-    /// Whether the user has seen this command, and has confirmed it if it needs that.
-    pub fn allows(&self, command: &UndoCommand) -> bool {
-        let is_in = |all: &Commands| {
-            all.get(&command.fingerprint).is_some_and(|hosts| hosts.contains(command.host.as_str()))
+        // No host asks for the other changes, and there may be thousands of them.
+        let is_on_host = |effect| {
+            !matches!(effect, Effect::UndoesByName | Effect::UndoesMany | Effect::RevertsCommit)
         };
-        is_in(&self.confirmed) || (command.demand.is_none() && is_in(&self.shown))
+        for change in harms.demanding().filter(|change| is_on_host(change.effect)) {
+            self.confirm_undo(&change.host, &change.subject);
+        }
+    }
+
+    pub fn confirm_undo(&mut self, host: &HostName, subject: &str) {
+        self.add(host, fingerprint_by_name(subject));
+    }
+
+    fn add(&mut self, host: &HostName, fingerprint: String) {
+        self.confirmed.entry(fingerprint).or_default().insert(host.to_string());
+    }
+
+    /// Adds what another command has found for the same deploy.
+    pub fn merge(&mut self, other: &PreviewRecord) {
+        for (fingerprint, hosts) in &other.confirmed {
+            self.confirmed.entry(fingerprint.clone()).or_default().extend(hosts.iter().cloned());
+        }
+        self.withdrawals.extend(other.withdrawals.clone());
+    }
+
+    /// Whether the user has confirmed this command.
+    pub fn allows(&self, command: &UndoCommand) -> bool {
+        let hosts = self.confirmed.get(&command.fingerprint);
+        hosts.is_some_and(|hosts| hosts.contains(command.host.as_str()))
     }
 }
 
-/// The rolled-back deploys that have shown a command.
+/// The exports and topics that the stored deploys and rollbacks have withdrawn, and not brought
+/// back. A collecting host cannot tell that from an expiry, or from a failed check.
+pub fn withdrawn(deploys: &Deploys) -> BTreeSet<String> {
+    // A rollback follows the deploy that was the newest then, and the rollbacks of later deploys.
+    let mut previews = BTreeMap::new();
+    for (id, record) in deploys.iter() {
+        previews.insert((id, None), &record.undocmds);
+        if let Some(back) = &record.rolled_back {
+            previews.insert((back.highest.unwrap_or(id), Some(Reverse(id))), &back.undocmds);
+        }
+    }
+
+    let mut all = BTreeSet::new();
+    for (export, is_withdrawn) in previews.into_values().flatten().flat_map(|it| &it.withdrawals) {
+        if *is_withdrawn {
+            all.insert(export.clone());
+        } else {
+            all.remove(export);
+        }
+    }
+    all
+}
+
+/// The rolled-back deploys for which a user has confirmed an undo.
 pub fn revoked(deploys: &Deploys) -> Vec<RunningDeploy> {
     let mut all = Vec::new();
     for (id, record) in deploys.iter().filter(|(_, record)| record.rolled_back.is_some()) {
-        if record.undocmds.as_ref().is_some_and(|it| *it != ShownCommands::default()) {
+        if record.undocmds.as_ref().is_some_and(|it| !it.confirmed.is_empty()) {
             all.push(RunningDeploy { id, sha256: record.sha256.clone() });
         }
     }
     all
 }
 
-/// What the deploys and rollbacks that lead `host` to the deploy `running` have shown for it.
+/// What the deploys and rollbacks that lead `host` to the deploy `running` have confirmed for it.
 /// `revoked` has the earlier results of [`revoked`], which a restored store has forgotten.
 pub fn notices(
     deploys: &Deploys,
@@ -93,7 +125,7 @@ pub fn notices(
     running: Option<u64>,
     revoked: &[RunningDeploy],
 ) -> Vec<Notice> {
-    let own = |all: &Commands| -> BTreeSet<String> {
+    let own = |all: &Fingerprints| -> BTreeSet<String> {
         let chosen = all.iter().filter(|(_, hosts)| hosts.contains(host.as_str()));
         chosen.map(|(fingerprint, _)| fingerprint.clone()).collect()
     };
@@ -109,8 +141,7 @@ pub fn notices(
             None => continue,
         };
         let confirmed = commands.map(|it| own(&it.confirmed)).unwrap_or_default();
-        let shown = commands.map(|it| &own(&it.shown) | &confirmed);
-        notices.push(Notice { follows, shown, confirmed });
+        notices.push(Notice { follows, confirmed });
     }
     notices
 }
@@ -125,6 +156,22 @@ mod tests {
     #[test]
     fn stored_record_keeps_its_commands() {
         assert_eq!(DeployRecord::decode(STORED).unwrap().encode(), STORED.trim_ascii());
+    }
+
+    #[test]
+    fn latest_change_decides_whether_an_export_is_withdrawn() {
+        let stored = include_bytes!("../../../../tests/compat/deploy-2-withdrawals.json");
+        let rolled_back = DeployRecord::decode(stored).unwrap();
+        assert_eq!(rolled_back.encode(), stored.trim_ascii());
+
+        let active = DeployRecord { rolled_back: None, ..rolled_back.clone() };
+        let withdrawn = |records: &[&DeployRecord]| {
+            let records = (2..).zip(records.iter().copied().cloned());
+            Vec::from_iter(withdrawn(&Deploys::default().with(records)))
+        };
+        assert_eq!(withdrawn(&[&active]), ["h1/default/file/old"]);
+        assert_eq!(withdrawn(&[&rolled_back]), ["h1/default/kv"]);
+        assert_eq!(withdrawn(&[&rolled_back, &active]), ["h1/default/file/old", "h1/default/kv"]);
     }
 
     #[test]
@@ -149,9 +196,9 @@ mod tests {
         assert_eq!(
             notices(&deploys, &HostName::parse("h1").unwrap(), Some(4), &[]),
             [
-                Notice { follows: 0..=0, shown: None, confirmed: BTreeSet::new() },
-                Notice { follows: 2..=3, shown: Some(set("b2")), confirmed: BTreeSet::new() },
-                Notice { follows: 0..=3, shown: Some(set("a1")), confirmed: set("a1") },
+                Notice { follows: 0..=0, confirmed: BTreeSet::new() },
+                Notice { follows: 2..=3, confirmed: BTreeSet::new() },
+                Notice { follows: 0..=3, confirmed: set("a1") },
             ]
         );
     }

@@ -27,6 +27,14 @@ const VERSION: u32 = 1;
 /// How many of the largest files are listed in the error for an oversized directory.
 const NAMED: usize = 3;
 
+/// A deploy lists only files. An empty directory has one with this name, which nobody writes out.
+pub const EMPTY_MARK: &str = ".quorate-empty";
+
+/// Whether the file at this path only stands for its directory.
+pub fn marks_directory(path: &str) -> bool {
+    path.rsplit('/').next() == Some(EMPTY_MARK)
+}
+
 /// A file to deploy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SourceFile {

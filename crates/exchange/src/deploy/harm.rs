@@ -1,4 +1,5 @@
-//! Decides which changes of a deploy or a rollback are harmful, and so may need consent.
+//! Decides which changes are harmful, and which of those need consent: what the site says happens
+//! unasked, and what it only implies does not.
 //!
 //! The comparison goes by the service, package, user or key that a resource manages. So a renamed
 //! resource does no harm, and a key cannot return unnoticed under another name.
@@ -10,12 +11,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
-use super::consent::{Demand, UndoCommand};
+use super::consent::UndoCommand;
 use super::directory::digest;
 use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::spec::{Fields, UndoPolicy, UndoWhen};
 use quorate_resources::kind::{self, Harm, Stake, ledger};
-use quorate_resources::ledger::{UndoForecast, UndoHarm};
+use quorate_resources::ledger::{Owner, UndoForecast, UndoHarm};
+use quorate_resources::undo::consent::fingerprint_by_name;
 
 /// The length of the part of a code that stands for what the site tells.
 const SITE_DIGITS: usize = 12;
@@ -35,8 +37,18 @@ pub fn kinds() -> impl Iterator<Item = &'static str> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Effect {
+    /// The site says `state: stopped`.
+    #[serde(rename = "stops-service")]
+    DeclaredStop,
+    /// An undo stops a service.
     StopsService,
+    /// The site says `state: uninstalled`.
+    #[serde(rename = "removes-package")]
+    DeclaredRemoval,
+    /// An undo uninstalls a package.
     RemovesPackage,
+    /// The site says `state: absent` or `purge` for a path.
+    Deletes,
     /// A removed user or ssh key returns.
     RestoresAccess,
     /// An older password, shell, group, key or mode returns.
@@ -47,9 +59,54 @@ pub enum Effect {
     RestoresRelease,
     /// Any other state from before quorate returns. Only a host can report this.
     RestoresOriginal,
+    /// A secret gets the value that a later deploy has replaced.
+    RestoresSecret,
+    /// A resource loses `once`, and replaces what others have written.
+    Overwrites,
+    /// A rule that has a result now would select nothing.
+    EmptiesRule,
     RevertsCommit,
+    /// A site with another name takes the place of one that has resources.
+    ReplacesSite,
     /// Any undo that follows from a selector that matches no host.
-    Undoes,
+    #[serde(rename = "undoes")]
+    UndoesByName,
+    /// One of more undos than a host runs unasked.
+    UndoesMany,
+}
+
+/// The circumstances of a change on one host.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Occasion {
+    pub is_rollback: bool,
+    /// Whether the current or the next site of the host has `confirm: true`.
+    pub confirms: bool,
+}
+
+impl Effect {
+    /// The one rule for consent. An `undocmd` always needs it.
+    pub fn needs_consent(self, Occasion { is_rollback, confirms }: Occasion) -> bool {
+        match self {
+            Effect::DeclaredStop | Effect::DeclaredRemoval | Effect::Deletes => confirms,
+            // A new site names the user or the key, whereas a rollback names only a deploy.
+            Effect::RestoresAccess => is_rollback || confirms,
+            Effect::RestoresSecret => is_rollback,
+            // These are the purpose of a rollback.
+            Effect::RestoresRelease
+            | Effect::RestoresOriginal
+            | Effect::RevertsCommit
+            | Effect::ReplacesSite
+            | Effect::UndoesMany => !is_rollback,
+            Effect::StopsService
+            | Effect::RemovesPackage
+            | Effect::Reopens
+            | Effect::RestoresSudoRule
+            | Effect::RestoresSshSetting
+            | Effect::Overwrites
+            | Effect::EmptiesRule
+            | Effect::UndoesByName => true,
+        }
+    }
 }
 
 impl From<UndoHarm> for Effect {
@@ -61,6 +118,7 @@ impl From<UndoHarm> for Effect {
             UndoHarm::RestoresSudoRule => Effect::RestoresSudoRule,
             UndoHarm::RestoresSshSetting => Effect::RestoresSshSetting,
             UndoHarm::RestoresRelease => Effect::RestoresRelease,
+            UndoHarm::Overwrites => Effect::Overwrites,
         }
     }
 }
@@ -69,14 +127,18 @@ impl From<UndoHarm> for Effect {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HarmfulChange {
     pub effect: Effect,
-    /// The resource, or a description of the commit.
+    /// The resource, or a description of the rule, the secret, the commit or the site.
     pub subject: String,
     pub host: HostName,
-    /// Why the user must confirm the change. `None` if a warning is enough.
-    pub demand: Option<Demand>,
+    pub needs_consent: bool,
 }
 
 impl HarmfulChange {
+    pub fn new(host: &HostName, effect: Effect, subject: String, occasion: Occasion) -> Self {
+        let needs_consent = effect.needs_consent(occasion);
+        HarmfulChange { effect, subject, host: host.clone(), needs_consent }
+    }
+
     fn line(&self) -> String {
         format!("{} {:?} {:?}\n", self.host, self.effect, self.subject)
     }
@@ -99,7 +161,7 @@ fn digits(text: &str, length: usize) -> String {
     format!("{:.length$}", digest(text.as_bytes()))
 }
 
-/// All harmful changes of a deploy or a rollback.
+/// All harmful changes of one command.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Harms {
     /// The `undocmd`s, sorted by host. Each host checks the consent for these itself.
@@ -111,6 +173,8 @@ pub struct Harms {
     originals: BTreeMap<(HostName, String), Vec<String>>,
     /// What the other changes consist of, likewise.
     details: BTreeMap<(HostName, String), Vec<String>>,
+    /// The name that causes each [`Effect::UndoesByName`], by resource.
+    pub unmatched_names: BTreeMap<String, String>,
     /// The resources that a host has said it would undo.
     undone: BTreeSet<(HostName, String)>,
     /// A rollback has no new site, so `forget` cannot change it.
@@ -122,6 +186,31 @@ pub struct Harms {
 }
 
 impl Harms {
+    /// The harms of the undos that a host has found by itself.
+    pub fn of_host(host: &HostName, forecasts: &[UndoForecast]) -> Harms {
+        let mut harms = Harms::default();
+        for forecast in forecasts.iter().filter(|forecast| forecast.held.is_none()) {
+            if let Some(text) = forecast.command.clone() {
+                let resource = Owner::parse(&forecast.resource);
+                let fingerprint = fingerprint_by_name(&forecast.resource);
+                harms.commands.push(UndoCommand {
+                    host: host.clone(),
+                    resource,
+                    text,
+                    fingerprint,
+                });
+            }
+        }
+        harms.correct(host, forecasts, Occasion::default());
+        harms
+    }
+
+    /// The subjects of all that needs consent.
+    pub fn subjects(&self) -> BTreeSet<String> {
+        let commands = self.commands.iter().map(|command| command.resource.to_string());
+        commands.chain(self.demanding().map(|change| change.subject.clone())).collect()
+    }
+
     pub fn is_empty(&self) -> bool {
         self.commands.is_empty() && self.changes.is_empty()
     }
@@ -143,7 +232,8 @@ impl Harms {
             let is_undo = self.guessed.contains(change)
                 || self.undone.contains(&(change.host.clone(), change.subject.clone()));
             // The cure for a misspelt host is to correct its name.
-            if is_undo && !self.is_rollback && change.effect != Effect::Undoes {
+            let has_other_cure = matches!(change.effect, Effect::UndoesByName | Effect::Overwrites);
+            if is_undo && !self.is_rollback && !has_other_cure {
                 resources.insert(change.subject.as_str());
             }
         }
@@ -152,17 +242,16 @@ impl Harms {
 
     /// The changes that the user must confirm.
     pub fn demanding(&self) -> impl Iterator<Item = &HarmfulChange> {
-        self.changes.iter().filter(|change| change.demand.is_some())
+        self.changes.iter().filter(|change| change.needs_consent)
     }
 
     /// Whether the user must confirm any change or command.
     pub fn need_consent(&self) -> bool {
-        self.demanding().next().is_some() || self.commands.iter().any(|it| it.demand.is_some())
+        self.demanding().next().is_some() || !self.commands.is_empty()
     }
 
     /// Replaces the guesses for a host with its answer. A guess stays where the host is uncertain.
-    /// `demand` applies to the changes that only the host knows.
-    pub fn correct(&mut self, host: &HostName, answer: &[UndoForecast], demand: Option<&Demand>) {
+    pub fn correct(&mut self, host: &HostName, answer: &[UndoForecast], occasion: Occasion) {
         let forecast_of = |resource: &str| answer.iter().find(|own| own.resource == resource);
 
         let guesses = Vec::from_iter(self.guessed.iter().filter(|own| own.host == *host).cloned());
@@ -176,7 +265,7 @@ impl Harms {
             if !is_confirmed {
                 self.changes.remove(&change);
             }
-            if change.demand.is_some() {
+            if change.needs_consent {
                 let lines = if is_confirmed { &mut self.reported } else { &mut self.corrections };
                 lines.insert(change.line());
             }
@@ -207,13 +296,11 @@ impl Harms {
             }
 
             for effect in effects {
-                let subject = forecast.resource.clone();
-                let change =
-                    HarmfulChange { effect, subject, host: host.clone(), demand: demand.cloned() };
+                let change = HarmfulChange::new(host, effect, forecast.resource.clone(), occasion);
                 let as_return = HarmfulChange { effect: Effect::RestoresAccess, ..change.clone() };
                 let is_listed = self.changes.contains(&change)
                     || (effect == Effect::Reopens && self.changes.contains(&as_return));
-                if !is_listed && demand.is_some() {
+                if !is_listed && change.needs_consent {
                     self.corrections.insert(change.line());
                     self.reported.insert(change.line());
                 }
@@ -225,7 +312,7 @@ impl Harms {
     }
 
     /// The value of `--confirm` that stands for exactly these changes on these hosts. A change
-    /// that only gets a warning does not count, so the codes of older versions stay valid.
+    /// that needs no consent does not count.
     ///
     /// Its first digits are the same whichever hosts have answered. Their corrections follow.
     pub fn code(&self) -> String {
@@ -245,6 +332,9 @@ impl Harms {
     /// Whether the plan with this code has listed all that the hosts report now. Other hosts may
     /// have answered for that plan.
     pub fn are_allowed_by(&self, given: &str) -> bool {
+        if given == "all" {
+            return true;
+        }
         let own = self.code();
         let Some(rest) = given.strip_prefix(&own[..SITE_DIGITS]) else { return false };
         if given == own || rest.len() % CORRECTION_DIGITS != 0 {
@@ -275,10 +365,11 @@ impl Declared {
         self.is_present && self.is_for_people && matches!(self.stake, Stake::Account | Stake::Key)
     }
 
-    fn effect_of_loss(&self) -> Option<Effect> {
+    /// The effect if the site declares the loss, and the effect if an undo causes it.
+    fn effects_of_loss(&self) -> Option<(Effect, Effect)> {
         match self.stake {
-            Stake::Service => Some(Effect::StopsService),
-            Stake::Package => Some(Effect::RemovesPackage),
+            Stake::Service => Some((Effect::DeclaredStop, Effect::StopsService)),
+            Stake::Package => Some((Effect::DeclaredRemoval, Effect::RemovesPackage)),
             Stake::Account | Stake::Key => None,
         }
     }
@@ -309,11 +400,6 @@ impl Inventory {
         self.0.values().any(|declared| declared.id == *id && !declared.is_present)
     }
 
-    /// Whether these declarations can be harmful after a site that undoes nothing.
-    pub fn may_harm(&self) -> bool {
-        self.0.values().any(|it| !it.is_present || it.grants_access())
-    }
-
     /// The harm of changing to `new`, apart from [`NewAccess`]. The host undoes the resources in
     /// `undone`, wholly or in part.
     pub fn effects(
@@ -324,7 +410,8 @@ impl Inventory {
         let mut effects = Vec::new();
         for (object, declared) in new.0.iter().filter(|(_, it)| !it.is_present) {
             if self.0.get(object).is_none_or(|old| old.is_present) {
-                effects.extend(declared.effect_of_loss().map(|it| (it, declared.id.clone())));
+                let loss = declared.effects_of_loss();
+                effects.extend(loss.map(|(by_site, _)| (by_site, declared.id.clone())));
             }
         }
 
@@ -333,7 +420,8 @@ impl Inventory {
                 continue;
             }
             if declared.is_present {
-                effects.extend(declared.effect_of_loss().map(|it| (it, declared.id.clone())));
+                let loss = declared.effects_of_loss();
+                effects.extend(loss.map(|(_, by_undo)| (by_undo, declared.id.clone())));
             } else if declared.stake == Stake::Key {
                 // A rollback puts back the key that `state: absent` has removed.
                 effects.push((Effect::RestoresAccess, declared.id.clone()));
@@ -429,13 +517,13 @@ mod tests {
 
     #[test]
     fn only_a_new_stop_or_removal_is_harmful() {
-        use Effect::{RemovesPackage, RestoresAccess, StopsService};
+        use Effect::{DeclaredRemoval, DeclaredStop, RemovesPackage, RestoresAccess, StopsService};
         let running = "svc: [{name: a, state: running, startup: enabled}]";
         let stopped = "svc: [{name: a, state: stopped}]";
         let installed = "pkg: [{name: a, state: installed}]";
         for (old, new, is_undone, wanted) in [
-            (running, stopped, false, Some(StopsService)),
-            ("", stopped, false, Some(StopsService)),
+            (running, stopped, false, Some(DeclaredStop)),
+            ("", stopped, false, Some(DeclaredStop)),
             (stopped, "svc: [{name: a.service, state: stopped}]", false, None),
             (stopped, "", true, None),
             (running, "", true, Some(StopsService)),
@@ -443,7 +531,7 @@ mod tests {
             (running, "svc: [{name: a, startup: enabled}]", true, Some(StopsService)),
             (running, "svc: [{name: a, state: running}]", true, None),
             (installed, "", true, Some(RemovesPackage)),
-            (installed, "pkg: [{name: a, state: uninstalled}]", false, Some(RemovesPackage)),
+            (installed, "pkg: [{name: a, state: uninstalled}]", false, Some(DeclaredRemoval)),
             (&key("bob", 'g', "exists"), "", true, None),
             (&key("bob", 'g', "absent"), "", true, Some(RestoresAccess)),
         ] {
@@ -452,6 +540,23 @@ mod tests {
             let undone = policy.resources.keys().filter(|_| is_undone).collect();
             let found = before.effects(&after, &undone).into_iter().map(|(effect, _)| effect);
             assert_eq!(Vec::from_iter(found), Vec::from_iter(wanted), "{old} -> {new}");
+        }
+    }
+
+    #[test]
+    fn only_what_the_site_implies_needs_consent() {
+        let rollback = Occasion { is_rollback: true, confirms: false };
+        let confirming = Occasion { is_rollback: false, confirms: true };
+        for (effect, wanted) in [
+            (Effect::DeclaredStop, [false, false, true]),
+            (Effect::Deletes, [false, false, true]),
+            (Effect::StopsService, [true, true, true]),
+            (Effect::RestoresOriginal, [true, false, true]),
+            (Effect::RestoresAccess, [false, true, true]),
+            (Effect::RevertsCommit, [true, false, true]),
+        ] {
+            let occasions = [Occasion::default(), rollback, confirming];
+            assert_eq!(occasions.map(|it| effect.needs_consent(it)), wanted, "{effect:?}");
         }
     }
 
@@ -486,7 +591,7 @@ mod tests {
             effect: Effect::StopsService,
             subject: "svc[a]".to_owned(),
             host: host.clone(),
-            demand: Some(Demand::Site),
+            needs_consent: true,
         };
         let changes = BTreeSet::from([change]);
         let mut all = Harms { guessed: changes.clone(), changes, ..Harms::default() };
@@ -496,7 +601,7 @@ mod tests {
                 harms: vec![*harm],
                 ..UndoForecast::default()
             };
-            all.correct(&host, &Vec::from_iter(harms.iter().map(forecast)), Some(&Demand::Site));
+            all.correct(&host, &Vec::from_iter(harms.iter().map(forecast)), Occasion::default());
         }
         all
     }
@@ -546,7 +651,7 @@ mod tests {
         let mut harms = answered(None);
         assert_eq!(Vec::from_iter(harms.avoidable()), ["svc[a]"]);
 
-        harms.correct(&host, &[rule, edited_key], None);
+        harms.correct(&host, &[rule, edited_key], Occasion::default());
         assert_eq!(Vec::from_iter(harms.avoidable()), ["line[sudo]"]);
         harms.is_rollback = true;
         assert!(harms.avoidable().is_empty());
@@ -554,13 +659,14 @@ mod tests {
 
     #[test]
     fn code_covers_exactly_the_changes_that_need_consent() {
-        let code = |host, demand| {
+        let code = |host, needs_consent| {
             let host = HostName::parse(host).unwrap();
             let subject = "svc[a]".to_owned();
-            let change = HarmfulChange { effect: Effect::StopsService, subject, host, demand };
+            let change =
+                HarmfulChange { effect: Effect::StopsService, subject, host, needs_consent };
             Harms { changes: [change].into(), ..Harms::default() }.code()
         };
-        assert_eq!(code("h1", None), Harms::default().code());
-        assert_ne!(code("h1", Some(Demand::Site)), code("h2", Some(Demand::Site)));
+        assert_eq!(code("h1", false), Harms::default().code());
+        assert_ne!(code("h1", true), code("h2", true));
     }
 }

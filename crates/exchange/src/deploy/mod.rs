@@ -27,8 +27,8 @@ mod steps;
 
 pub use self::choice::{Deploys, Next, Refused, RollbackRefused, Submission};
 pub use self::directory::{
-    BYTES_MAX, Directory, DirectoryError, FILES_MAX, PATH_BYTES_MAX, SITE_FILE, SourceFile,
-    check_limits,
+    BYTES_MAX, Directory, DirectoryError, EMPTY_MARK, FILES_MAX, PATH_BYTES_MAX, SITE_FILE,
+    SourceFile, check_limits, marks_directory,
 };
 pub use self::fetch::fetch;
 pub use self::inputs::Input;

@@ -6,6 +6,7 @@
 //! assumes that every resource succeeds.
 
 mod failures;
+mod losses;
 mod mismatch;
 mod moves;
 mod purge;
@@ -65,6 +66,8 @@ pub struct Scene {
     /// For each host that gets a site, what identifies the change of each resource.
     /// Only [`own_changes`] needs this.
     pub signatures: BTreeMap<HostName, BTreeMap<ResourceId, u64>>,
+    /// The host that the change removes from the cluster, together with its exports.
+    pub removed_host: Option<HostName>,
 }
 
 /// The contents of deployed files, by their absolute paths on a host.
@@ -179,7 +182,9 @@ pub struct Preview<'s> {
 impl<'s> Preview<'s> {
     pub fn of(scene: &'s Scene) -> Self {
         let before = exports(scene, |programs| &programs.before);
-        Preview { scene, before, after: exports(scene, |programs| &programs.after) }
+        let mut after = exports(scene, |programs| &programs.after);
+        after.retain(|export| Some(&export.address.from) != scene.removed_host.as_ref());
+        Preview { scene, before, after }
     }
 
     /// Like [`changes`], for one host of the scene.

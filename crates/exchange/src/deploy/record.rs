@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::consent::ShownCommands;
+use super::consent::PreviewRecord;
 use super::health::DeployHealth;
 use crate::generation::GENERATION;
 use quorate_base::store::PREFIX;
@@ -74,16 +74,15 @@ pub struct DeployRecord {
     /// The patterns of each step that has named its hosts. A rollback reverses this order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub order: Vec<Vec<String>>,
-    /// How many resources a host may undo for this deploy. Each site with the keys for undoing has
-    /// it, so that the check of the next deploy knows whether it must read this one.
+    /// How many resources a host may undo for this deploy, if that is more than usual.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub allow_undo: Option<usize>,
     /// No agent of this generation reads this, but `--json` prints the record, and its keys stay.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub optional_digests: bool,
-    /// The `undocmd`s that the user has seen. Records of older versions lack it.
+    /// What the user has confirmed. Records of older versions lack it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub undocmds: Option<ShownCommands>,
+    pub undocmds: Option<PreviewRecord>,
     /// The collecting hosts that had a problem before this deploy. When an interrupted rollout
     /// continues, the problems of all others count as new.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
@@ -142,10 +141,10 @@ pub struct RolledBack {
     /// Whether a failed step has caused the rollback.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub automatic: bool,
-    /// The `undocmd`s that the user has seen. If a rollback takes back several deploys, the oldest
-    /// one lists them. Records of older versions lack it.
+    /// What the user has confirmed. If a rollback takes back several deploys, the oldest one has
+    /// this. Records of older versions lack it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub undocmds: Option<ShownCommands>,
+    pub undocmds: Option<PreviewRecord>,
     /// The hosts of each step that has not begun. They keep the deploy until then.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub later: Vec<Vec<String>>,

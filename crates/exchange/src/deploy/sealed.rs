@@ -72,8 +72,40 @@ fn context(path: &str, sha256: &str) -> Vec<u8> {
 impl Sealed {
     /// Reads the secrets of a deploy. A missing or unreadable file has none.
     pub fn of(directory: &Directory) -> Self {
-        let read = directory.read(SEALED_FILE).and_then(|bytes| serde_json::from_slice(bytes).ok());
+        directory.read(SEALED_FILE).map(Sealed::decode).unwrap_or_default()
+    }
+
+    /// Bytes in another format have no secrets.
+    pub fn decode(bytes: &[u8]) -> Self {
+        let read = serde_json::from_slice(bytes).ok();
         read.filter(|sealed: &Sealed| sealed.v == VERSION).unwrap_or_default()
+    }
+
+    pub fn encode(&self) -> Vec<u8> {
+        serde_json::to_vec(self).expect("all keys are texts, so encoding cannot fail")
+    }
+
+    /// Whether any secret is not sealed for this host.
+    pub fn lacks_reader(&self, host: &HostName) -> bool {
+        self.secrets.values().any(|entry| !entry.readers.contains_key(host.as_str()))
+    }
+
+    /// Takes the secrets that only `other` has sealed for this host, if their age files are equal.
+    pub fn borrow(&mut self, other: &Sealed, host: &HostName) {
+        let has_host = |entry: &Entry| entry.readers.contains_key(host.as_str());
+        for (path, own) in self.secrets.iter_mut().filter(|(_, own)| !has_host(own)) {
+            if let Some(found) = other.secrets.get(path)
+                && found.sha256 == own.sha256
+                && has_host(found)
+            {
+                *own = found.clone();
+            }
+        }
+    }
+
+    /// The key of this host for which a secret is sealed.
+    pub fn key_of(&self, path: &str, host: &HostName) -> Option<PublicKey> {
+        PublicKey::parse(&self.secrets.get(path)?.readers.get(host.as_str())?.public)
     }
 
     /// Returns the directory with these secrets, in place of any that it has.
@@ -87,7 +119,7 @@ impl Sealed {
             bytes: directory.read(path).unwrap_or_default().to_vec(),
         };
         let others = directory.paths().filter(|path| *path != SEALED_FILE).map(file);
-        let bytes = serde_json::to_vec(self).expect("all keys are texts, so encoding cannot fail");
+        let bytes = self.encode();
         let own = SourceFile { path: SEALED_FILE.to_owned(), executable: false, bytes };
         Directory::new(others.chain((!self.secrets.is_empty()).then_some(own)).collect())
     }

@@ -1,7 +1,7 @@
 //! Computes the desired graph from the graph file, the site settings and the exports of all hosts.
 //! The planner has no side effects and reads no clock: callers pass the time to [`Planner::step`].
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,6 +20,7 @@ use quorate_protocol::verdict::{HostProblem, ProblemKind};
 use quorate_resources::graph::{
     self, Collected, Compiled, EdgeSpec, Graph, Program, ResourceSpec, RulePlace, Vertex,
 };
+use quorate_resources::ledger::CollectedFrom;
 use quorate_template::matching::ThisHost;
 
 pub mod deadlock;
@@ -379,6 +380,14 @@ impl Planner {
     /// The resources that this host has collected from other hosts and now applies.
     pub fn collected(&self) -> &[Collected] {
         &self.collected
+    }
+
+    /// The resources of the graph that these rules have made, each with its source.
+    pub fn sources(&self, rules: &BTreeSet<Arc<str>>) -> BTreeMap<ResourceId, CollectedFrom> {
+        let mut all = self.collector.sources(rules);
+        let vertices = &self.graph.vertices;
+        all.retain(|id, _| vertices.get(id).is_some_and(|it| it.origin != graph::Origin::Local));
+        all
     }
 
     /// The sorted names of the hosts from which these resources come, without removals.

@@ -33,6 +33,13 @@ impl Address {
         ExportTopic::new(&self.channel, &self.kind)
     }
 
+    /// The export's topic on its host, and the export itself, as the records of undos name them.
+    pub fn paths(&self) -> [String; 2] {
+        let topic = format!("{}/{}/{}", self.from, self.channel, self.kind);
+        let export = format!("{topic}/{}", self.name);
+        [topic, export]
+    }
+
     /// The kind and default name of the resource on a collecting host. A collect rule can change
     /// the name.
     pub fn id(&self) -> ResourceId {

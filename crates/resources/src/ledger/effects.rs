@@ -12,6 +12,7 @@ const NAMED_MAX: usize = 100;
 pub(super) struct Effects {
     pub(super) fates: Vec<(u64, Fate)>,
     verbs: Vec<Verb>,
+    changed_paths: Vec<String>,
     kept: Vec<String>,
     harms: Vec<UndoHarm>,
     details: Vec<String>,
@@ -58,6 +59,9 @@ impl Effects {
                 if !self.verbs.contains(&verb) {
                     self.verbs.push(verb);
                 }
+                if claim.path().is_some() && self.changed_paths.last() != Some(&claim.object) {
+                    self.changed_paths.push(claim.object.clone());
+                }
                 Fate::Done { changed: true }
             }
             Effect::Harmful(verb, harm) => {
@@ -77,7 +81,10 @@ impl Effects {
                 return self.add(entry, Effect::Undone(verb));
             }
             Effect::Kept(why) => {
-                self.kept.push(with_path(entry, why));
+                let why = with_path(entry, why);
+                if self.kept.last() != Some(&why) {
+                    self.kept.push(why);
+                }
                 Fate::Done { changed: false }
             }
             Effect::Needed(user) => {
@@ -161,6 +168,8 @@ impl Effects {
             changes: !self.verbs.is_empty(),
             is_uncertain: self.error.is_some() || (self.is_needed && site_changes),
             held: None,
+            command: None,
+            paths: self.changed_paths.into_iter().take(NAMED_MAX).collect(),
             harms: self.harms,
             details: self.details,
             returns: self.returns,
@@ -215,8 +224,9 @@ mod tests {
     #[test]
     fn many_kept_paths_are_counted() {
         let mut all = Effects::default();
-        for _ in 0..NAMED_MAX + 2 {
-            all.add(&entry(), Effect::changed_by_others());
+        for number in 0..NAMED_MAX + 2 {
+            let claim = Claim::new(format!("/{number}"), Part::Existence);
+            all.add(&Entry { claim, ..entry() }, Effect::changed_by_others());
         }
         assert_eq!(all.verdicts()[NAMED_MAX..], [(Verdict::Kept, "2 more paths".to_owned())]);
     }

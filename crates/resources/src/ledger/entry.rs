@@ -124,6 +124,9 @@ pub struct Entry {
     /// For an `undocmd`: whether `deploy` has only taken the entry over from a rolled-back deploy.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub inherited: bool,
+    /// Whether the agent has managed the part before it had a ledger. `before` is then no original.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub adopted: bool,
     #[serde(flatten)]
     pub owner: SharedOwner,
 }
@@ -144,8 +147,14 @@ impl Entry {
             doubt: None,
             declared_by: None,
             inherited: false,
+            adopted: false,
             owner,
         }
+    }
+
+    /// Whether an undo leaves the part as it is, because there is no state to go back to.
+    pub(crate) fn lacks_original(&self) -> bool {
+        self.adopted && !super::of(&self.kind).is_some_and(super::Undo::needs_no_original)
     }
 
     pub fn is_due(&self) -> bool {
@@ -287,9 +296,10 @@ pub enum Hold {
     NeverSucceeded,
     #[error("the file of its role is empty")]
     EmptyRole,
+    /// Only version 0.9 and earlier ones have held an undo for this reason.
     #[error("no deploy or rollback has shown its `undocmd`")]
     Unseen,
-    #[error("nobody has confirmed its `undocmd`")]
+    #[error("it needs your consent")]
     Unconfirmed,
 }
 
@@ -317,12 +327,35 @@ pub struct Owner {
     /// Whether the resource may have a secret.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub secret: bool,
-    /// Whether it has an `undocmd`, in a site with `undocmd: confirm`.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) demands_consent: bool,
+    /// Set if a rule has made the resource of an export.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) collected: Option<CollectedFrom>,
+}
+
+/// Where a collected resource comes from.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct CollectedFrom {
+    pub rule: String,
+    /// Each as `HOST/CHANNEL/KIND/NAME`.
+    pub exports: Vec<String>,
+}
+
+impl CollectedFrom {
+    /// Whether no export is left. `is_withdrawn` gets each one, its topic, and its host.
+    pub fn is_withdrawn(&self, is_withdrawn: impl Fn(&str) -> bool) -> bool {
+        self.exports.iter().all(|export| {
+            let mut starts = export.match_indices('/').take(3).map(|(at, _)| &export[..at]);
+            is_withdrawn(export) || starts.any(&is_withdrawn)
+        })
+    }
 }
 
 impl Owner {
+    /// Whether the resource has left its file to others, after it has written it once.
+    pub(crate) fn has_once(&self) -> bool {
+        self.fields.get("once").is_some_and(|once| *once == true)
+    }
+
     /// Reads `KIND[NAME]`.
     pub fn parse(resource: &str) -> ResourceId {
         let parts = resource.strip_suffix(']').and_then(|text| text.split_once('['));
@@ -332,6 +365,12 @@ impl Owner {
 
     pub fn undocmd(&self) -> Option<&str> {
         self.fields.get("undocmd")?.as_str()
+    }
+
+    /// The `undocmd` for a preview. The agent may no longer know a secret, so it could not hide it.
+    pub(super) fn shown_undocmd(&self) -> Option<String> {
+        let command = self.undocmd()?;
+        Some(if self.secret { "a command with a secret" } else { command }.to_owned())
     }
 }
 

@@ -176,6 +176,14 @@ impl Ledger {
         Ok(ledger)
     }
 
+    /// Reads the ledger for a dry run, which changes nothing on the disk.
+    pub fn look(state_dir: &Path) -> Ledger {
+        let ledger = Ledger::empty(state_dir);
+        let bytes = fs::read(ledger.folder.join(FILE)).unwrap_or_default();
+        *ledger.lock_unread() = Book::parse(&bytes).unwrap_or_default();
+        ledger
+    }
+
     /// Parses the file, and deletes the originals without an entry. `None` if it cannot be read.
     fn load(&self, bytes: Option<&[u8]>) -> io::Result<Book> {
         let Some(mut book) = bytes.and_then(Book::parse) else {
@@ -254,6 +262,27 @@ impl Ledger {
 
     pub fn basis(&self) -> Option<Basis> {
         self.lock().basis.clone()
+    }
+
+    /// The digest of the site with which the ledger was last compared. This reads no entry.
+    pub fn last_site(&self) -> Option<String> {
+        let book = self.lock_unread();
+        let settled = book.unread.as_ref().map(|file| &file.settlement.basis);
+        Some(settled.or(book.basis.as_ref())?.site.clone())
+    }
+
+    /// Notes that these entries have no original. If a crash loses that, their undos ask first.
+    pub(super) fn adopt(&self, numbers: &[u64]) {
+        let mut book = self.lock();
+        let mut lines = Vec::new();
+        for n in numbers {
+            if let Some(old) = book.entries.get(n) {
+                let entry = Entry { adopted: true, ..old.clone() };
+                push_line(&mut lines, &entry);
+                book.put(entry);
+            }
+        }
+        drop(book.write(&self.folder, &lines));
     }
 
     /// Whether the undo of one of these entries has changed something since the agent started.

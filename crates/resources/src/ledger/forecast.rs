@@ -15,6 +15,8 @@ pub enum UndoHarm {
     RestoresSudoRule,
     RestoresSshSetting,
     RestoresRelease,
+    /// The resource has lost `once`.
+    Overwrites,
 }
 
 /// What happens to the fields of a resource.
@@ -64,6 +66,10 @@ pub struct UndoForecast {
     pub is_uncertain: bool,
     /// Why the undo will wait for an operator.
     pub held: Option<String>,
+    /// The `undocmd` that runs.
+    pub command: Option<String>,
+    /// The first paths that change.
+    pub paths: Vec<String>,
     pub harms: Vec<UndoHarm>,
     /// What those harms consist of, such as the sudo rule that returns.
     pub details: Vec<String>,
@@ -72,4 +78,13 @@ pub struct UndoForecast {
     pub returns: Vec<String>,
     /// What stays although an operator would expect it to go or to return, each with the reason.
     pub warnings: Vec<String>,
+}
+
+impl UndoForecast {
+    /// Removes the secrets that this process knows from all texts.
+    pub fn hide_secrets(&mut self) {
+        let UndoForecast { plan, command, paths, warnings, returns, details, .. } = self;
+        let lists = [paths, warnings, returns, details].into_iter().flatten();
+        plan.iter_mut().chain(command).chain(lists).for_each(quorate_base::secrets::hide_in);
+    }
 }

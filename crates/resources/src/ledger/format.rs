@@ -64,6 +64,8 @@ struct Head {
     declared_by: Option<u64>,
     #[serde(default)]
     inherited: bool,
+    #[serde(default)]
+    adopted: bool,
 }
 
 pub(super) struct LineReader<'a> {
@@ -108,6 +110,7 @@ impl<'a> LineReader<'a> {
             doubt: head.doubt,
             declared_by: head.declared_by,
             inherited: head.inherited,
+            adopted: head.adopted,
             owner,
         })
     }
@@ -132,6 +135,16 @@ mod tests {
     use super::*;
 
     #[test]
+    fn stored_lines_keep_their_adoption_and_their_exports() {
+        let stored = include_bytes!("../../../../tests/compat/ledger-1-collected.jsonl");
+        let mut reader = LineReader::new();
+        let lines = stored.split_inclusive(|byte| *byte == b'\n');
+        let entries = Vec::from_iter(lines.map(|line| reader.read_halves(line).unwrap()));
+        assert!(entries[0].adopted && entries[1].owner.collected.is_some());
+        assert_eq!(lines_of(None, &entries), stored);
+    }
+
+    #[test]
     fn halves_of_a_line_give_the_same_entry_as_the_whole() {
         let entry = |resource: &str| {
             let owner = Owner { resource: resource.to_owned(), ..Owner::default() };
@@ -145,6 +158,7 @@ mod tests {
             fate: Fate::Left,
             released: true,
             directory: true,
+            adopted: true,
             doubt: Some(Hold::Label),
             ..entry("archive[a]")
         };

@@ -33,7 +33,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use sha2::{Digest, Sha256};
 
-pub use self::entry::{Basis, Deploy, Entry, Fate, Hold, Owner, Part, Reason};
+pub use self::entry::{Basis, CollectedFrom, Deploy, Entry, Fate, Hold, Owner, Part, Reason};
 pub(crate) use self::entry::{Claim, fields_of, stored};
 pub use self::file::{Entries, Ledger, Revision, View};
 pub use self::forecast::{OtherChanges, Passage, UndoForecast, UndoHarm};
@@ -50,6 +50,7 @@ pub(crate) use self::step::Refusal;
 pub use self::step::{Report, SECRET, Step, UNDO, Verdict};
 pub(crate) use self::swap::Swapped;
 pub use self::swap::{OldEdits, Predecessors, Swap};
+use crate::kind::fields::flag;
 use crate::kind::{Context, Kind, Outcome, Replaced, str_field};
 use crate::kinds::account::access::{self, Loss};
 use crate::kinds::account::rules;
@@ -71,6 +72,11 @@ pub trait Undo: Debug + Sync {
     /// Whether an undo may change anything. Otherwise it only reports what stays.
     fn acts(&self, _fields: &Fields) -> bool {
         true
+    }
+
+    /// Whether the object goes even if the ledger does not know how it was found.
+    fn needs_no_original(&self) -> bool {
+        false
     }
 
     /// What the plan must know in order to place the undo of an entry.
@@ -391,6 +397,19 @@ pub(crate) fn may_restore_rules(claims: &[Claim]) -> Option<UndoHarm> {
 /// Whether a resource removes its object. Such a resource brings nothing back when it leaves.
 pub fn removes(fields: &Fields) -> bool {
     matches!(str_field(fields, "state"), Some("absent" | "uninstalled"))
+}
+
+/// Whether a resource with these fields replaces a content or a password that others have set.
+pub(crate) fn overwrites(fields: &Fields) -> bool {
+    let written = ["content", "source", "template", "fragments", "url", "password"];
+    !flag(fields, "once")
+        && !removes(fields)
+        && written.iter().any(|name| fields.contains_key(name))
+}
+
+/// Whether the `new` fields overwrite what `once` in the `old` ones has protected.
+pub fn drops_once(old: &Fields, new: &Fields) -> bool {
+    flag(old, "once") && overwrites(new)
 }
 
 /// The SHA-256 in hexadecimal digits. The ledger has only digests of what the agent writes into

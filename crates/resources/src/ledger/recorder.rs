@@ -24,9 +24,11 @@ pub struct Recorder {
     pub fields: Fields,
     /// Describes the resource for a new entry.
     pub owner: Describer,
-    /// Whether a rule gathers the resource. A list of backends must follow them even if the state
+    /// Whether a rule makes the resource. A list of backends must follow them even if the state
     /// directory is too full for its original.
-    pub is_gathered: bool,
+    pub is_collected: bool,
+    /// Whether an earlier agent may have managed the resource without a ledger.
+    pub may_adopt: bool,
     /// The entries that this run has made.
     pub made: Mutex<Vec<u64>>,
 }
@@ -40,6 +42,26 @@ impl Recorder {
     pub(crate) fn retract(&self) {
         let ended = std::mem::take(&mut *self.made.lock().unwrap_or_else(PoisonError::into_inner));
         drop(self.ledger.revise(|_| Revision { ended, ..Revision::default() }));
+    }
+
+    /// Call this if the run has changed nothing. It may then have found the agent's own work.
+    pub fn note_unchanged(&self) {
+        let made = self.made.lock().unwrap_or_else(PoisonError::into_inner);
+        if self.may_adopt && !made.is_empty() {
+            self.ledger.adopt(&made);
+        }
+    }
+
+    /// Gives an entry to the running resource. This blocks.
+    pub(crate) fn take_over(&self, n: u64) -> Result<(), String> {
+        let revision = |all: &super::Entries| {
+            let mut changed = Vec::from_iter(all.get(&n).cloned());
+            for entry in &mut changed {
+                entry.owner = (self.owner)(&entry.claim.aspect);
+            }
+            Revision { changed, ..Revision::default() }
+        };
+        Ok(self.ledger.revise(revision)?)
     }
 
     /// The open entry of a part.
@@ -129,7 +151,7 @@ impl Notes<'_> {
         if std::mem::take(&mut self.forgets_a_value) {
             await_changes()?;
         }
-        let new = self.recorder.ledger.add(changed, !self.recorder.is_gathered)?;
+        let new = self.recorder.ledger.add(changed, !self.recorder.is_collected)?;
         self.recorder.made.lock().unwrap_or_else(PoisonError::into_inner).extend(new);
         Ok(())
     }

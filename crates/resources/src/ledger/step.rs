@@ -60,6 +60,8 @@ impl std::fmt::Debug for Step {
 /// The parts of a file that stay if another part does. The old mode could open that one to others.
 const FOLLOW_CONTENT: [Part; 4] = [Part::Existence, Part::Owner, Part::Group, Part::Mode];
 
+const NO_ORIGINAL: &str = "the host has managed it since before it had a ledger";
+
 const MAY_BE_HELD: &str = "its undo will be held, unless this deploy gives another way to log in";
 
 /// The entries that a step has yet to undo.
@@ -149,7 +151,12 @@ impl Step {
             return Some(Effect::Held);
         }
         let Claim { object, aspect } = &entry.claim;
-        (FOLLOW_CONTENT.contains(aspect) && self.kept().contains(object)).then_some(Effect::Nothing)
+        if FOLLOW_CONTENT.contains(aspect) && self.kept().contains(object) {
+            return Some(Effect::Nothing);
+        }
+        // The file around an edit says nothing about that edit.
+        let is_own = !aspect.is_frame() || entry.is_purpose_of_owner();
+        (is_own && entry.lacks_original()).then(|| Effect::kept(NO_ORIGINAL))
     }
 
     pub(super) fn note(&self, entry: &Entry, effect: Result<Effect, String>, all: &mut Effects) {
@@ -190,6 +197,7 @@ impl Step {
         cx: &Context,
     ) -> UndoForecast {
         let cx = Context { apply: false, ..cx.clone() };
+        let command = entries.iter().find_map(|entry| entry.owner.shown_undocmd());
         let mut all = self.undo_all(Box::new(entries.clone().into_iter()), &cx).await;
         let locks_out = all.is_held;
         if locks_out {
@@ -199,6 +207,7 @@ impl Step {
         }
 
         let mut forecast = all.forecast(self.resource.clone(), others != OtherChanges::Nothing);
+        forecast.command = command;
         if locks_out && others == OtherChanges::MayGiveAccess {
             forecast.warnings.push(MAY_BE_HELD.to_owned());
         } else if locks_out {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::consent::{self, Notice};
 use crate::graph::Graph;
-use crate::ledger::{Basis, Deploy, Fate, Hold, Reason};
+use crate::ledger::{Basis, CollectedFrom, Deploy, Fate, Hold, Reason};
 use quorate_base::facts::Facts;
 use quorate_base::ident::ResourceId;
 
@@ -21,12 +21,14 @@ pub struct History {
     pub rolled_back: BTreeSet<Deploy>,
     /// Those of them that were rolled back automatically.
     pub failed: BTreeSet<Deploy>,
+    /// Those of them that have cut this host off.
+    pub abandoned: BTreeSet<Deploy>,
     /// What the deploys and rollbacks have shown. `None` with a local graph file.
     pub notices: Option<Vec<Notice>>,
     /// Whether the host has started without its store. A newer deploy than the running one has then
     /// not passed its trial.
     pub is_fallback: bool,
-    /// The value of `--allow-undo`.
+    /// How many resources may leave at once, if the user has allowed more than usual.
     pub allowed: usize,
 }
 
@@ -37,9 +39,14 @@ impl History {
 
     /// Whether a deploy was rolled back automatically.
     pub(super) fn has_failed(&self, deploy: Option<&Deploy>) -> bool {
+        deploy.is_some_and(|it| self.failed.contains(it)) || self.has_abandoned(deploy)
+    }
+
+    /// Whether the host has gone back from a deploy without the store.
+    pub(super) fn has_abandoned(&self, deploy: Option<&Deploy>) -> bool {
         let is_newer =
             |it: &Deploy| self.running.as_ref().is_some_and(|running| it.id > running.id);
-        deploy.is_some_and(|it| self.failed.contains(it) || (self.is_fallback && is_newer(it)))
+        deploy.is_some_and(|it| self.abandoned.contains(it) || (self.is_fallback && is_newer(it)))
     }
 
     /// Whether the host runs its deploy because a later one was rolled back.
@@ -81,12 +88,13 @@ impl History {
     }
 
     fn after_switch(&self, next: Option<Deploy>, running: &Graph, newest: u64) -> History {
-        let mut confirmed = BTreeSet::new();
+        let site = consent::fingerprint_by_name(&consent::site_subject(&running.name));
+        let mut confirmed = BTreeSet::from([site]);
         for vertex in running.vertices.values().filter(|it| it.fields.contains_key("undocmd")) {
             confirmed.insert(consent::fingerprint(&vertex.fields));
         }
         let mut notices = self.notices.clone().unwrap_or_default();
-        notices.push(Notice { follows: 0..=newest, shown: Some(confirmed.clone()), confirmed });
+        notices.push(Notice { follows: 0..=newest, confirmed });
 
         History {
             running: next,
@@ -153,6 +161,9 @@ pub struct Conditions {
     pub is_graph_outdated: bool,
     /// The resources of earlier graphs that are still running.
     pub old_runs: BTreeSet<ResourceId>,
+    /// The exports and topics that deploys have withdrawn; see [`CollectedFrom::is_withdrawn`].
+    pub withdrawn: Arc<BTreeSet<String>>,
+    pub removed_hosts: BTreeSet<String>,
 }
 
 impl Conditions {
@@ -164,6 +175,11 @@ impl Conditions {
         } else {
             Certainty::Full
         }
+    }
+
+    /// Whether the exports of a collected resource are gone for good, and have not just expired.
+    pub fn has_withdrawn(&self, collected: &CollectedFrom) -> bool {
+        collected.is_withdrawn(|it| self.withdrawn.contains(it) || self.removed_hosts.contains(it))
     }
 
     /// The form in which the ledger remembers these conditions.

@@ -1,13 +1,13 @@
 //! Describes the resources of a graph for the ledger.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::hash::{Hash, Hasher};
 use std::sync::{Arc, OnceLock};
 
 use super::order::reached;
 use crate::graph::{Graph, Origin, PackageOrder, Vertex};
 use crate::kind::{VALIDATE, WAITS};
-use crate::ledger::{self, Describer, Owner, Part, SharedOwner};
+use crate::ledger::{self, CollectedFrom, Describer, Owner, Part, SharedOwner};
 use quorate_base::collections::QuickMap;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{UndoPolicy, UndoTerms, UndoWhen};
@@ -22,6 +22,8 @@ pub struct Owners {
     pub graph: Arc<Graph>,
     pub policy: Arc<UndoPolicy>,
     pub package_order: Arc<PackageOrder>,
+    /// The resources that come from the rules in [`UndoPolicy::rules`].
+    pub collected: Arc<BTreeMap<ResourceId, CollectedFrom>>,
     /// The resources that read a secret.
     secret: BTreeSet<ResourceId>,
     neighbours: Arc<OnceLock<QuickMap<ResourceId, Neighbours>>>,
@@ -50,13 +52,11 @@ impl Owners {
             || vertex.origin != Origin::Local
     }
 
-    /// Whether the site declares the resource, itself or as the file that a rule gathers.
+    /// Whether the site declares the resource, or has a rule whose resources it may undo.
     pub(super) fn is_declared(&self, vertex: &Vertex) -> bool {
-        vertex.origin == Origin::Local || self.is_gathered(vertex)
-    }
-
-    pub fn is_gathered(&self, vertex: &Vertex) -> bool {
-        self.policy.gathered.contains(&vertex.id)
+        vertex.origin == Origin::Local
+            || self.policy.gathered.contains(&vertex.id)
+            || self.collected.contains_key(&vertex.id)
     }
 
     /// Whether a rule gathers this owner's file, but has no content for it at the moment.
@@ -69,7 +69,7 @@ impl Owners {
     /// Whether the runs of a resource write to the ledger.
     pub fn records(&self, vertex: &Vertex, is_deployed: bool) -> bool {
         let least = if is_deployed { UndoWhen::RolledBack } else { UndoWhen::Gone };
-        self.policy.when(&vertex.id) >= least
+        (self.policy.when(&vertex.id) >= least || self.collected.contains_key(&vertex.id))
             && self.is_declared(vertex)
             && !vertex.fields.contains_key(WAITS)
             && (is_deployed || !ledger::removes(&vertex.fields))
@@ -115,10 +115,7 @@ impl Owners {
     /// The resources of `old` that have left, or that may have other claims or another description
     /// now. `None` if that can be any of them.
     pub(super) fn changed_since(&self, old: &Owners) -> Option<BTreeSet<ResourceId>> {
-        if self.graph.name != old.graph.name
-            || self.policy.demands_consent != old.policy.demands_consent
-            || self.policy.gathered != old.policy.gathered
-        {
+        if self.graph.name != old.graph.name || self.policy.gathered != old.policy.gathered {
             return None;
         }
 
@@ -150,9 +147,8 @@ impl Owners {
     /// Hashes all that a plan reads here.
     pub(super) fn hash_for_plan(&self, hasher: &mut impl Hasher) {
         let Graph { name, vertices, edges } = &*self.graph;
-        let UndoPolicy { resources, gathered, forget, empty_roles, demands_consent } =
-            &*self.policy;
-        (name, gathered, forget, empty_roles, demands_consent, &self.secret).hash(hasher);
+        let UndoPolicy { resources, gathered, rules, forget, empty_roles } = &*self.policy;
+        (name, gathered, rules, forget, empty_roles, &self.collected, &self.secret).hash(hasher);
         (vertices.len(), edges.len()).hash(hasher);
 
         for vertex in vertices.values() {
@@ -196,7 +192,7 @@ impl Owners {
             notifies: self.neighbours(id).map(|it| it.notifies.clone()).unwrap_or_default(),
             fields: ledger::stored(fields, names),
             secret: self.has_secret(vertex),
-            demands_consent: self.policy.demands_consent && fields.contains_key("undocmd"),
+            collected: self.collected.get(id).cloned(),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Compares the ledger with the graph, and gives each entry its fate.
 //!
-//! If a deploy without `gone: remove` drops a resource, the host gives up its files for good: if
-//! the resource returns and is removed again, they are not deleted.
+//! If a deploy drops a resource with `gone: forget`, the host gives up its files for good: if the
+//! resource returns and is removed again, they are not deleted.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -13,7 +13,8 @@ use crate::graph::{Origin, Vertex};
 use crate::kind::WAITS;
 use crate::kinds::file::privacy;
 use crate::ledger::{
-    self, Basis, Claim, Entries, Entry, Fate, Hold, Part, Reason, Revision, SharedOwner,
+    self, Basis, Claim, CollectedFrom, Entries, Entry, Fate, Hold, Part, Reason, Revision,
+    SharedOwner,
 };
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, UndoWhen};
@@ -27,7 +28,7 @@ pub(super) struct Situation<'a> {
     doubt: Option<Hold>,
     /// The resources that the site would still declare with the labels and facts of the last plan.
     deselected: BTreeSet<String>,
-    old_runs: &'a BTreeSet<ResourceId>,
+    conditions: &'a Conditions,
     site: &'a dyn SiteQueries,
 }
 
@@ -70,7 +71,7 @@ pub(super) fn plan(
         certainty: conditions.certainty(),
         doubt: conditions.doubt(before, site_explains_all),
         deselected: deselected.unwrap_or_default(),
-        old_runs: &conditions.old_runs,
+        conditions,
         site,
     };
     let mut plan = fates(entries, &now, plain);
@@ -140,6 +141,7 @@ fn fates(entries: &Entries, now: &Situation<'_>, mut plain: Option<PlainSearch<'
                 let released = entry.released || releases_content(entry, &cover, &coverage, now);
                 Entry { released, doubt: None, ..next }
             }),
+            None if may_be_exported_again(entry, now) => continue,
             None => unclaimed(entry, now).map(|fate| plan.note_unclaimed(entry, fate, now)),
         };
         let mut next = next.filter(|next| !is_superseded(entry, next, &mut resumed, now));
@@ -164,6 +166,18 @@ fn fates(entries: &Entries, now: &Situation<'_>, mut plain: Option<PlainSearch<'
 
     plan.add_gone(gone, now);
     plan
+}
+
+/// The source of a collected resource, for as long as the host has its rule.
+fn collected_from<'e>(entry: &'e Entry, now: &Situation<'_>) -> Option<&'e CollectedFrom> {
+    let collected = entry.owner.collected.as_ref()?;
+    now.owners.policy.rules.contains(collected.rule.as_str()).then_some(collected)
+}
+
+/// Whether the export of a resource may only have expired, or have failed its check.
+fn may_be_exported_again(entry: &Entry, now: &Situation<'_>) -> bool {
+    entry.fate == Fate::Managed
+        && collected_from(entry, now).is_some_and(|from| !now.conditions.has_withdrawn(from))
 }
 
 /// Whether an entry of a rolled-back deploy ends, because the part has an older one again. It could
@@ -238,7 +252,8 @@ impl Plan {
 
     /// Adds the entries whose resources have just left the site, and holds those in doubt.
     fn add_gone(&mut self, mut gone: Vec<Entry>, now: &Situation<'_>) {
-        let resources: BTreeSet<_> = gone.iter().map(|entry| &entry.owner.resource).collect();
+        let own = gone.iter().filter(|entry| collected_from(entry, now).is_none());
+        let resources: BTreeSet<_> = own.map(|entry| &entry.owner.resource).collect();
         let are_too_many = resources.len() > LIMIT.max(now.history.allowed);
         for entry in &mut gone {
             if let Some(hold) = hold_of_gone(entry, are_too_many, now) {
@@ -251,16 +266,20 @@ impl Plan {
 }
 
 fn hold_of_gone(entry: &Entry, are_too_many: bool, now: &Situation<'_>) -> Option<Hold> {
-    if now.doubt.is_some() {
+    let is_of_other_graph = entry.owner.graph != now.owners.graph.name;
+    if collected_from(entry, now).is_some() {
+        // Only a command withdraws an export for good, and it has shown what follows.
+        consent::hold(entry, now.history)
+    } else if now.doubt.is_some() {
         now.doubt
-    } else if entry.owner.graph != now.owners.graph.name {
+    } else if is_of_other_graph && !consent::is_site_replaced(entry, now.history) {
         Some(Hold::OtherGraph)
     } else if now.owners.policy.is_emptied(&entry.owner.roles) {
         Some(Hold::EmptyRole)
     } else if are_too_many && !ledger::profile(entry).concerns_access {
         Some(Hold::TooMany)
     } else {
-        consent::hold(entry, now)
+        consent::hold(entry, now.history)
     }
 }
 
@@ -317,7 +336,8 @@ impl Handovers {
 }
 
 fn acts(entry: &Entry) -> bool {
-    ledger::of(&entry.kind).is_some_and(|undo| undo.acts(&entry.owner.fields()))
+    !entry.lacks_original()
+        && ledger::of(&entry.kind).is_some_and(|undo| undo.acts(&entry.owner.fields()))
 }
 
 /// The resource that claims the part. `is_recorded` says whether a path has an entry.
@@ -401,15 +421,25 @@ pub(super) fn claimed(
     if !owners.is_declared(vertex) || vertex.fields.contains_key(WAITS) {
         return Some(next);
     }
-    next.owner = handovers.next_owner(entry, vertex, owners);
+    // For as long as the entry has `once`, the run of the resource spares the work of others.
+    let protects = entry.claim.aspect == Part::Existence
+        && entry.owner.has_once()
+        && ledger::overwrites(&vertex.fields)
+        && !consent::is_confirmed(entry, history);
+    if !protects {
+        next.owner = handovers.next_owner(entry, vertex, owners);
+    }
     if next.owner.undocmd().is_some() {
         next.declared_by = Some(history.running.as_ref().map_or(0, |running| running.id));
     }
     if entry.claim.aspect == Part::Result {
         next.claim = ledger::of(id.kind())?.claims(id, &vertex.fields).pop()?;
     }
-    let terms = owners.policy.resources.get(id);
-    terms.map_or(may_roll_back, |terms| terms.when != UndoWhen::Never).then_some(next)
+    let may_be_undone = match owners.policy.resources.get(id) {
+        Some(terms) => terms.when != UndoWhen::Never,
+        None => may_roll_back || owners.collected.contains_key(id),
+    };
+    may_be_undone.then_some(next)
 }
 
 /// Whether a rollback has returned to a deploy that had this entry, whose old state the host has
@@ -438,19 +468,23 @@ fn unclaimed(entry: &Entry, now: &Situation<'_>) -> Option<Fate> {
     // What a label or a fact has removed with `gone: remove` is held like any other departure.
     let is_rolled_back = now.history.is_rolled_back(deploy) && !(is_deselected && entry.owner.gone);
     let doubt = if is_deselected { now.doubt } else { entry.doubt };
+    let is_gone =
+        entry.owner.gone || (collected_from(entry, now).is_some() && !entry.owner.removes);
     match entry.fate {
         fate if now.certainty == Certainty::None => Some(fate),
         _ if now.owners.policy.forgets(&entry.owner.resource, &entry.owner.roles) => None,
-        fate if now.old_runs.contains(&entry.owner.id()) => Some(fate),
+        fate if now.conditions.old_runs.contains(&entry.owner.id()) => Some(fate),
         // No deploy has caused these, so no rollback changes them.
         fate @ (Fate::Held(Hold::Label | Hold::Input | Hold::LostDeploy | Hold::NeverSucceeded)
         | Fate::Due(Reason::Confirmed)) => Some(fate),
         _ if is_rolled_back => match doubt {
             Some(hold) if acts(entry) => Some(Fate::Held(hold)),
             _ if matches!(entry.fate, Fate::Due(_)) => due(Reason::Rollback),
-            _ => consent::hold(entry, now).map(Fate::Held).or_else(|| due(Reason::Rollback)),
+            _ => {
+                consent::hold(entry, now.history).map(Fate::Held).or_else(|| due(Reason::Rollback))
+            }
         },
-        Fate::Managed | Fate::Left if entry.fate == Fate::Left || !entry.owner.gone => {
+        Fate::Managed | Fate::Left if entry.fate == Fate::Left || !is_gone => {
             now.history.may_roll_back(deploy).then_some(Fate::Left)
         }
         Fate::Managed if now.certainty == Certainty::Full => due(Reason::Gone),

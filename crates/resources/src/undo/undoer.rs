@@ -1,7 +1,8 @@
 //! The state machine of a host's undos. The agent, its dry run and the simulation all use it.
 //!
 //! ```text
-//!  Graph, Changed ──────────────────────────────▶ plan ─▶ Save ─▶ Saved ─▶ Run
+//!                                  ┌─ Examined ◀─ Examine ◀─┐
+//!  Graph, Changed ─────────────────┴────────────▶ plan ─────┴─▶ Save ─▶ Saved ─▶ Run
 //!  Idle, AtRest, Apply, Forget ─▶ Save ─▶ Saved ───▲
 //! ```
 //!
@@ -12,7 +13,7 @@
 //! - Each event passes over the entries a fixed number of times.
 //! - A settled ledger stays unread for as long as [`Undoer::step_unread`] takes the events.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
@@ -20,11 +21,11 @@ use super::plain::PlainEntries;
 use super::plan::{Plan, holds, plan};
 use super::{
     Arrangement, Certainty, Conditions, History, Owners, Progress, RunResults, SiteQueries, Work,
-    arrange, failing, revisions,
+    arrange, consent, failing, revisions,
 };
 use crate::kind;
 use crate::ledger::{
-    Basis, Entries, Entry, Fate, Report, Revision, Settlement, UNDO, Verdict, View,
+    Basis, Entries, Entry, Fate, Reason, Report, Revision, Settlement, UNDO, Verdict, View,
 };
 use quorate_base::ident::ResourceId;
 
@@ -48,6 +49,8 @@ pub enum Event {
     Apply(Vec<u64>),
     /// An operator has seen the entries with these numbers, and wants their objects to stay.
     Forget(Vec<u64>),
+    /// The answer to [`Effect::Examine`]: the resources whose undos need consent, and lack it.
+    Examined(BTreeSet<String>),
     /// The answer to [`Effect::Save`]. The revision holds in memory even after an error.
     Saved(Result<(), String>),
     /// The agent ends. A step may have caused that by its refresh, which must not be repeated.
@@ -55,6 +58,8 @@ pub enum Event {
 }
 
 pub enum Effect {
+    /// Find out by a dry run what the undos of these entries would do. It is the only effect.
+    Examine(Vec<Entry>),
     /// Revise the ledger. If a step returns this effect, it is the last one.
     Save(Revision),
     /// Run this graph, or with `None` the graph without undos.
@@ -85,6 +90,8 @@ pub struct Undoer {
     progress: Progress,
     /// Whether each resource of the graph has succeeded, and so has made its entries.
     has_run_all: bool,
+    /// For the plan under way: the examined resources, and whether each undo would surprise.
+    examined: BTreeMap<String, bool>,
     after_save: AfterSave,
     /// The generation of the ledger from which the running steps come. `None` without steps.
     arranged_at: Option<u64>,
@@ -133,6 +140,12 @@ impl Undoer {
                 vec![self.save_decision(revision)]
             }
             Event::Forget(shown) => self.forget(ledger.entries, &shown),
+            Event::Examined(surprising) => {
+                for (resource, is_surprising) in &mut self.examined {
+                    *is_surprising = surprising.contains(resource);
+                }
+                self.plan(ledger, site)
+            }
             Event::Saved(result) => match std::mem::take(&mut self.after_save) {
                 // The next plan writes the ledger again, and reports if that fails.
                 AfterSave::Nothing => Vec::new(),
@@ -258,6 +271,7 @@ impl Undoer {
     }
 
     fn take_inputs(&mut self, Inputs { owners, conditions }: Inputs) {
+        self.examined.clear();
         self.unrecorded = unrecorded(&self.owners, &owners, conditions.history.running.is_some());
         self.has_run_all &= self.unrecorded.is_empty();
         self.owners = owners;
@@ -276,7 +290,26 @@ impl Undoer {
         let mut plan = plan(ledger.entries, ledger.basis, &self.owners, conditions, site, plain);
         self.progress.failing = ledger.basis.map(|it| it.failing.clone()).unwrap_or_default();
 
-        let revision = std::mem::take(&mut plan.revision);
+        let mut revision = std::mem::take(&mut plan.revision);
+
+        // Only a dry run can tell whether an undo that nobody has confirmed would do harm.
+        let known = self.examined.len();
+        for entry in &revision.changed {
+            if entry.fate == Fate::Due(Reason::Gone)
+                && !ledger.entries[&entry.n].is_waiting()
+                && !consent::is_confirmed(entry, &conditions.history)
+            {
+                self.examined.entry(entry.owner.resource.clone()).or_insert(true);
+            }
+        }
+        if self.examined.len() > known {
+            revision.changed.retain(Entry::is_waiting);
+            return vec![Effect::Examine(revision.changed)];
+        }
+        let examined = std::mem::take(&mut self.examined);
+        let surprising = examined.iter().filter(|(_, is_surprising)| **is_surprising);
+        consent::hold_surprises(&mut revision.changed, surprising.map(|it| &**it.0).collect());
+
         let is_due_again = |new: &Entry| {
             new.is_due() && matches!(ledger.entries[&new.n].fate, Fate::Left | Fate::Held(_))
         };
@@ -420,10 +453,11 @@ impl Undoer {
 /// All that decides about a ledger in which no undo waits. The other conditions matter only to an
 /// entry that has just lost its claim.
 fn settlement_for(owners: &Owners, conditions: &Conditions) -> Settlement {
-    let History { running, rolled_back, failed, is_fallback, notices: _, allowed: _ } =
+    let History { running, rolled_back, failed, abandoned, is_fallback, notices: _, allowed: _ } =
         &*conditions.history;
     let mut hasher = DefaultHasher::new();
-    (running, rolled_back, failed, is_fallback).hash(&mut hasher);
+    (running, rolled_back, failed, abandoned, is_fallback).hash(&mut hasher);
+    (&conditions.withdrawn, &conditions.removed_hosts).hash(&mut hasher);
     owners.hash_for_plan(&mut hasher);
     Settlement { basis: conditions.basis(None), inputs: hasher.finish() }
 }

@@ -319,7 +319,6 @@ impl Reader<'_> {
         consumer: Consumer,
     ) -> Form {
         let Data::Map(entries) = &value.data else { return self.form(value, &structure("set")) };
-        self.note_undo_fields(entries);
         let gathers = consumer == Consumer::Rule(Scope::Gather);
         let form = self.map(value.span, entries, |it, Entry { key, value }| {
             let name = &*key.text;

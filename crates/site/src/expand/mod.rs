@@ -285,17 +285,12 @@ impl Source {
 
     /// Whether the site has `confirm: true`.
     pub fn confirms(&self) -> bool {
-        self.undo.confirms.unwrap_or_default()
+        self.undo.confirms
     }
 
     /// See [`Files::editable_directories`].
     pub fn editable_directories(&self) -> Vec<String> {
         self.files.editable_directories()
-    }
-
-    /// Whether the site has a key or a field for undoing or validating.
-    pub fn has_undo_keys(&self) -> bool {
-        self.undo.is_used
     }
 
     /// The host names and patterns of each group.

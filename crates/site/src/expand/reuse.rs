@@ -46,7 +46,6 @@ struct CompiledRole {
 /// What roles note for the whole site.
 #[derive(Clone)]
 struct SiteNotes {
-    uses_undo: bool,
     uses_puppet: bool,
     read_variables: BTreeSet<String>,
     read_by_key: BTreeSet<String>,
@@ -284,9 +283,9 @@ impl Reader<'_> {
             host_terms,
             paths,
             sink: _,
-            undo,
             puppet,
             // The role only reads these, or restores them.
+            undo: _,
             files: _,
             dialect: _,
             variables: _,
@@ -305,7 +304,6 @@ impl Reader<'_> {
         } = self;
 
         SiteNotes {
-            uses_undo: take(&mut undo.is_used),
             uses_puppet: take(&mut puppet.is_used),
             read_variables: take(read_variables),
             read_by_key: take(read_by_key),
@@ -315,7 +313,6 @@ impl Reader<'_> {
     }
 
     fn add_notes(&mut self, mut notes: SiteNotes) {
-        self.undo.is_used |= notes.uses_undo;
         self.puppet.is_used |= notes.uses_puppet;
         self.read_variables.append(&mut notes.read_variables);
         self.read_by_key.append(&mut notes.read_by_key);

@@ -13,7 +13,7 @@ use super::walk::Walk;
 use crate::yaml::tree::node::{Data, Entry, Node};
 use crate::yaml::{expect, scalar};
 use quorate_base::diag::Diagnostic;
-use quorate_base::ident::ResourceId;
+use quorate_base::spec::rule::Gone;
 use quorate_base::spec::{UndoPolicy, UndoTerms, UndoWhen};
 use quorate_resources::kind;
 use quorate_template::Value;
@@ -25,21 +25,17 @@ pub(super) const KEYS: [&str; 5] = [GONE, "rollback", "forget", "undocmd", "conf
 /// What holds for the whole site.
 #[derive(Default)]
 pub(super) struct SiteUndo {
-    /// For the resources without a `gone` of their own, of a use or of a role.
+    /// For the resources without a `gone` of their own, of a use or of a role. `None` for a program
+    /// in mcl that is no part of a site.
     default: Option<UndoWhen>,
     forget: BTreeSet<String>,
-    /// Whether any file has a key or a field for undoing or validating.
-    pub(super) is_used: bool,
-    /// Whether `undocmd` is `confirm`. `None` if the site lacks that key.
-    pub(super) demands_consent: Option<bool>,
-    /// The value of `confirm`. `None` if the site lacks that key.
-    pub(super) confirms: Option<bool>,
+    /// Whether the site has `confirm: true`.
+    pub(super) confirms: bool,
 }
 
 impl Reader<'_> {
     /// Reads a key that takes one of two words. Returns whether it has the second one.
     fn either(&mut self, entries: &[Entry], key: &str, [no, yes]: [&str; 2]) -> Option<bool> {
-        self.undo.is_used |= entries.iter().any(|entry| &*entry.key.text == key);
         let value = find(entries, key).filter(|value| self.is_literal(key, value))?;
         let word = scalar::text(key, value, &mut self.sink)?;
         if word != no && word != yes {
@@ -62,7 +58,6 @@ impl Reader<'_> {
         read: impl FnOnce(&mut Self, &Node) -> Option<Declaration>,
     ) -> Option<Declaration> {
         let Data::Map(entries) = &item.data else { return read(self, item) };
-        self.note_undo_fields(entries);
         let is_gone = |entry: &Entry| &*entry.key.text == GONE;
         if !entries.iter().any(is_gone) {
             return read(self, item);
@@ -72,25 +67,16 @@ impl Reader<'_> {
         Some(Declaration { gone, ..read(self, &node(item.span, Data::Map(rest)))? })
     }
 
-    pub(super) fn note_undo_fields(&mut self, entries: &[Entry]) {
-        self.undo.is_used |= entries.iter().any(|it| kind::UNDO_FIELDS.contains(&&*it.key.text));
-    }
-
     pub(super) fn site_undo(&mut self, entries: &[Entry]) {
-        let gone = self.gone(entries).filter(|gone| *gone == UndoWhen::Gone);
-        let undoes = self.either(entries, "rollback", ["keep", "undo"]);
-        if let (Some(_), Some(false), Some(value)) = (gone, undoes, find(entries, "rollback")) {
-            let found =
-                Diagnostic::error(value.span, "`rollback: keep` contradicts `gone: remove`");
-            self.sink.add(found.with_help("write `rollback: undo`, or remove `gone`"));
+        let forgets = self.gone(entries) == Some(UndoWhen::Never);
+        self.undo.default = Some(if forgets { UndoWhen::RolledBack } else { UndoWhen::Gone });
+        self.settled_key(entries, "rollback", ["keep", "undo"], "a rollback always undoes");
+        self.settled_key(entries, "undocmd", ["run", "confirm"], "it always needs consent");
+        if let Some(entry) = entries.iter().find(|entry| &*entry.key.text == "confirm") {
+            let confirms = scalar::boolean("confirm", &entry.value, &mut self.sink);
+            self.undo.confirms = confirms.unwrap_or_default();
         }
-        if entries.iter().any(|entry| &*entry.key.text == "undocmd") {
-            let confirms = self.either(entries, "undocmd", ["run", "confirm"]);
-            self.undo.demands_consent = Some(confirms.unwrap_or_default());
-        }
-        self.read_confirm(entries);
-        self.undo.default = gone.or((undoes == Some(true)).then_some(UndoWhen::RolledBack));
-        self.undo.is_used |= entries.iter().any(|entry| &*entry.key.text == "forget");
+
         let Some(list) = find(entries, "forget") else { return };
         let items = match &list.data {
             Data::Scalar { .. } => std::slice::from_ref(list),
@@ -99,20 +85,13 @@ impl Reader<'_> {
         self.undo.forget = items.iter().filter_map(|item| self.forgotten(item)).collect();
     }
 
-    fn read_confirm(&mut self, entries: &[Entry]) {
-        let Some(Entry { value, .. }) = entries.iter().find(|it| &*it.key.text == "confirm") else {
-            return;
-        };
-        let confirms = scalar::boolean("confirm", value, &mut self.sink).unwrap_or_default();
-        self.undo.confirms = Some(confirms);
-
-        if confirms
-            && let Some(undocmd) = find(entries, "undocmd")
-            && undocmd.text() == Some("run")
+    /// Reads a key whose second word always holds. Stored deploys may have either word.
+    fn settled_key(&mut self, entries: &[Entry], key: &str, words: [&str; 2], why: &str) {
+        if self.either(entries, key, words) == Some(false)
+            && let Some(value) = find(entries, key)
         {
-            let found =
-                Diagnostic::error(undocmd.span, "`undocmd: run` contradicts `confirm: true`");
-            self.sink.add(found.with_help("remove one of the two"));
+            let message = format!("`{key}: {}` has no effect, because {why}", words[0]);
+            self.sink.add(Diagnostic::warning(value.span, message).with_help("remove the key"));
         }
     }
 
@@ -139,71 +118,58 @@ impl Reader<'_> {
 /// and the site. Among equal declarations of a resource, the one that undoes least wins.
 pub(super) fn policy(walk: &Walk<'_>) -> UndoPolicy {
     let site = &walk.source.undo;
-    let confirms = walk.source.confirms();
-    let mut policy = UndoPolicy {
-        forget: site.forget.clone(),
-        demands_consent: confirms || site.demands_consent.unwrap_or_default(),
-        ..UndoPolicy::default()
-    };
+    let mut policy = UndoPolicy { forget: site.forget.clone(), ..UndoPolicy::default() };
+    let Some(default) = site.default else { return policy };
     let roles = walk.frames.iter().map(|frame| &walk.source.roles[frame.role]);
     policy.empty_roles =
         roles.filter(|it| it.is_empty).map(|it| format!("role:{}", it.name)).collect();
-    if !site.is_used {
-        return policy;
-    }
-    let mut frames: Vec<(Option<UndoWhen>, Arc<[String]>)> = Vec::new();
+
+    let mut frames: Vec<(UndoWhen, Arc<[String]>)> = Vec::new();
     for frame in &walk.frames {
-        frames.push(frame.parent.map_or((site.default, Arc::default()), |(outer, placed)| {
+        frames.push(frame.parent.map_or((default, Arc::default()), |(outer, placed)| {
             let role = &walk.source.roles[frame.role];
             let (around, roles) = &frames[outer];
             let own = [format!("role:{}", role.name), format!("role:{}/{}", role.name, frame.name)];
-            let when = walk.placed[placed].declaration.gone.or(role.gone).or(*around);
+            let when = walk.placed[placed].declaration.gone.or(role.gone).unwrap_or(*around);
             (when, roles.iter().cloned().chain(own).collect())
         }));
     }
+
     policy.resources.reserve(walk.placed.len());
-    let mut silent = Vec::new();
+    let mut rules = Vec::new();
     for placed in &walk.placed {
         let (around, roles) = &frames[placed.frame];
-        let specs = placed.expanded.items.iter().filter_map(|item| match &item.made {
-            Made::Resource(spec) if !is_hidden(spec) => Some(spec),
-            _ => None,
-        });
-        let Some(when) = placed.declaration.gone.or(*around) else {
-            silent.extend(specs.map(|spec| &spec.id));
-            continue;
-        };
-        for spec in specs {
-            let new = || UndoTerms { when, roles: roles.clone() };
-            let terms = policy.resources.entry(spec.id.clone()).or_insert_with(new);
-            terms.when = terms.when.min(when);
-            if !roles.iter().all(|role| terms.roles.contains(role)) {
-                let all: BTreeSet<&String> = terms.roles.iter().chain(&**roles).collect();
-                terms.roles = all.into_iter().cloned().collect();
+        let when = placed.declaration.gone.unwrap_or(*around);
+        for item in placed.expanded.items.iter() {
+            match &item.made {
+                Made::Resource(spec) if !is_hidden(spec) => {
+                    let new = || UndoTerms { when, roles: roles.clone() };
+                    let terms = policy.resources.entry(spec.id.clone()).or_insert_with(new);
+                    terms.when = terms.when.min(when);
+                    if !roles.iter().all(|role| terms.roles.contains(role)) {
+                        let all: BTreeSet<&String> = terms.roles.iter().chain(&**roles).collect();
+                        terms.roles = all.into_iter().cloned().collect();
+                    }
+                }
+                Made::Rule(rule) if when != UndoWhen::Never => rules.push((rule, when, roles)),
+                _ => {}
             }
         }
     }
-    for &id in &silent {
-        policy.resources.remove(id);
-    }
 
-    // A gathered file stays when its rule leaves the site, so only a rollback undoes it.
-    for placed in &walk.placed {
-        let (Some(UndoWhen::RolledBack | UndoWhen::Gone), roles) = &frames[placed.frame] else {
+    for (rule, when, roles) in rules {
+        let Some(gather) = &rule.gather else {
+            if when == UndoWhen::Gone && rule.gone == Gone::Undo {
+                policy.rules.insert(rule.id.clone());
+            }
             continue;
         };
-        for id in placed.expanded.items.iter().filter_map(|item| gathered_file(&item.made)) {
-            if !policy.resources.contains_key(id) && !silent.contains(&id) {
-                let terms = UndoTerms { when: UndoWhen::RolledBack, roles: roles.clone() };
-                policy.resources.insert(id.clone(), terms);
-                policy.gathered.insert(id.clone());
-            }
+        // A gathered file stays when its rule leaves the site, so only a rollback undoes it.
+        if gather.id.kind() == "file" && !policy.resources.contains_key(&gather.id) {
+            let terms = UndoTerms { when: UndoWhen::RolledBack, roles: roles.clone() };
+            policy.resources.insert(gather.id.clone(), terms);
+            policy.gathered.insert(gather.id.clone());
         }
     }
     policy
-}
-
-fn gathered_file(made: &Made) -> Option<&ResourceId> {
-    let Made::Rule(rule) = made else { return None };
-    rule.gather.as_ref().map(|gather| &gather.id).filter(|id| id.kind() == "file")
 }

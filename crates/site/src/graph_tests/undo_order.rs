@@ -110,6 +110,7 @@ impl Change {
                     doubt: None,
                     declared_by: None,
                     inherited: false,
+                    adopted: false,
                     owner: old.of(vertex, &claim.aspect).into(),
                     claim,
                 };

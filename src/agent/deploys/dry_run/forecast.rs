@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{DryRun, ExpandedSite, OutputValues};
+use super::{DryRun, OutputValues};
 use crate::agent::undo::Preview;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
-use quorate_base::{secrets, task};
+use quorate_base::task;
 use quorate_exchange::deploy::{self, Deploys, Directory, RunningDeploy};
 use quorate_exchange::questions::PlannedChange;
 use quorate_resources::graph::{Graph, Vertex};
@@ -48,13 +48,13 @@ impl DryRun {
         };
         let sha256 = directory.as_ref().map(|found| found.sha256().to_owned()).unwrap_or_default();
         let (reader, _folder) = self.scratch_reader().await?;
-        let ExpandedSite { source, graph, .. } =
-            self.expand(&reader, directory, OutputValues::Remembered).await?;
-        if !source.is_whole() {
+        let site = self.expand(&reader, directory, OutputValues::Remembered).await?;
+        let graph = site.graph.clone();
+        if !site.source.is_whole() {
             return Err("the site needs an output or a secret that it does not have yet".to_owned());
         }
 
-        let plan = self.plan_undos(&graph, &source, &sha256, history);
+        let plan = self.plan_undos(&site, &sha256, history);
         let mut entries = plan.revision.changed;
         entries.retain(Entry::is_waiting);
         let changed = self.changed_in(&graph);
@@ -69,6 +69,7 @@ impl DryRun {
         let private = self.entries(&plan.private);
         self.note_staying_rights(&private, &mut all);
         self.note_staying_accounts(&changed, &mut all);
+        self.note_overwrites(&graph, &mut all).await;
         if matches!(change, PlannedChange::Rollback { .. }) {
             Self::note_lost_modes(&private, &graph, &mut all);
             self.note_returning_access(&graph, &mut all).await;
@@ -79,13 +80,7 @@ impl DryRun {
         }
 
         let mut all = Vec::from_iter(all.0.into_values());
-        for UndoForecast { plan, warnings, returns, details, .. } in &mut all {
-            plan.iter_mut()
-                .chain(warnings)
-                .chain(returns)
-                .chain(details)
-                .for_each(secrets::hide_in);
-        }
+        all.iter_mut().for_each(UndoForecast::hide_secrets);
         Ok(all)
     }
 
@@ -221,6 +216,18 @@ impl DryRun {
                 if harm != UndoHarm::RestoresAccess {
                     forecast.details.push(AS_DECLARED.to_owned());
                 }
+            }
+        }
+    }
+
+    /// Names the resources that lose `once`, and do not find what they declare.
+    async fn note_overwrites(&self, graph: &Arc<Graph>, all: &mut Forecasts) {
+        for new in graph.vertices.values() {
+            if let Some(old) = self.running.vertices.get(&new.id)
+                && ledger::drops_once(&old.fields, &new.fields)
+                && self.would_change(graph, new).await
+            {
+                all.of(new.id.to_string()).harms.push(UndoHarm::Overwrites);
             }
         }
     }

@@ -1,9 +1,6 @@
 # yaml-language-server: $schema=schema/site.json
 language: 3                       # must be the first key; every string is now a template
-graph: site-00000000              # a host undoes only what a site with the same name has done
-gone: remove                      # undo a resource when it leaves the site
-rollback: undo                    # a rollback undoes the changes of its deploy
-confirm: true                     # ask before a harmful change, such as stopping a service
+graph: site-00000000              # another name makes it another site, and a deploy then asks
 
 # Host names and patterns. A host can be in several groups.
 groups:

@@ -105,8 +105,8 @@ impl Checked {
     }
 
     fn take_answer(&mut self, host: &HostName, answer: &[UndoForecast]) {
-        let demand = self.demand(host);
-        self.harms.correct(host, answer, demand.as_ref());
+        self.harms.correct(host, answer, self.occasion(host));
+        self.most_undone = self.most_undone.max(answer.len());
         self.doubtful.remove(host);
         self.undone.remove(host);
 

@@ -1,26 +1,19 @@
-//! Finds the `undocmd`s that a deploy or a rollback runs, and whether they need consent.
+//! Finds the `undocmd`s that a deploy or a rollback runs.
 
 use std::collections::BTreeSet;
 
 use super::parts::Part;
 use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::spec::Value;
-use quorate_exchange::deploy::consent::{Demand, UndoCommand};
+use quorate_exchange::deploy::consent::UndoCommand;
 use quorate_exchange::deploy::preview::{Difference, ResourceChange};
 use quorate_resources::undo::consent::{COMMAND_FIELDS, fingerprint, fingerprint_by_name};
 use quorate_site::expand::without_stamps;
 
-/// The commands among the `fates` of a host that changes from `before` to `after`.
-pub(super) fn of(
-    host: &HostName,
-    before: &Part,
-    after: Option<&Part>,
-    fates: &[ResourceChange],
-) -> Vec<UndoCommand> {
+/// The commands among the `fates` of a host that leaves the site `before`.
+pub(super) fn of(host: &HostName, before: &Part, fates: &[ResourceChange]) -> Vec<UndoCommand> {
     let undone = fates.iter().filter(|fate| matches!(fate.what, Difference::Undone { .. }));
     let undone: BTreeSet<&ResourceId> = undone.map(|fate| &fate.id).collect();
-    let is_demanded =
-        before.undo.demands_consent || after.is_some_and(|it| it.undo.demands_consent);
 
     let mut commands = Vec::new();
     let resources = before.program.iter().flat_map(|program| &program.resources);
@@ -37,7 +30,6 @@ pub(super) fn of(
             resource: spec.id.clone(),
             text: without_stamps(text).into_owned(),
             fingerprint,
-            demand: is_demanded.then_some(Demand::Site),
         });
     }
     commands

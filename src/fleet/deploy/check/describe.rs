@@ -8,7 +8,7 @@ use similar::TextDiff;
 use super::Checked;
 use super::parts::{PLACE, Part};
 use crate::fleet::ask::plain;
-use crate::fleet::deploy::source::shown_path;
+use crate::fleet::deploy::source::{paths, shown_path};
 use quorate_base::ident::{HostName, ResourceId, shown, shown_up_to};
 use quorate_base::spec::{Fields, Value};
 use quorate_exchange::deploy::preview::{Difference, ResourceChange};
@@ -80,6 +80,13 @@ impl Checked {
         }
     }
 
+    /// The paths that an undo changes, if it spares the rest of a copied directory.
+    pub(crate) fn undone_paths(&self, host: &HostName, id: &ResourceId) -> Option<String> {
+        let changed = &self.forecasts.get(host)?.get(id)?.paths;
+        (id.kind() == "file" && id.name().ends_with('/') && !changed.is_empty())
+            .then(|| paths(changed))
+    }
+
     /// What a change destroys or stops, in plain words.
     fn harm(
         &self,
@@ -93,7 +100,10 @@ impl Checked {
                 if self.harms.commands.iter().any(|own| own.host == *host && own.resource == *id) {
                     return guess.cloned();
                 }
-                let plan = plain(forecast.plan.as_deref()?);
+                let mut plan = plain(forecast.plan.as_deref()?);
+                if let Some(only) = self.undone_paths(host, id) {
+                    plan += &format!(" {only}");
+                }
                 Some(if forecast.is_uncertain {
                     format!("as the host is now: {plan}")
                 } else {

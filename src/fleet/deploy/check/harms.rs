@@ -9,17 +9,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::parts::{Part, Parts};
 use super::{Change, Checked, Switch};
 use crate::fleet::CommandError;
-use crate::fleet::deploy::source;
+use crate::fleet::deploy::source::{self, Source};
 use crate::fleet::known::{Known, read_directory};
 use quorate_base::ident::{HostName, ResourceId, shown};
 use quorate_base::spec::{Fields, UndoWhen, Value};
 use quorate_base::store::Store;
-use quorate_exchange::deploy::consent::Demand;
-use quorate_exchange::deploy::harm::{Effect, HarmfulChange, Inventory, NewAccess};
+use quorate_exchange::deploy::harm::{Effect, HarmfulChange, Inventory, NewAccess, Occasion};
 use quorate_exchange::deploy::preview::{Difference, Preview, ResourceChange};
-use quorate_resources::graph::ResourceSpec;
 use quorate_resources::kind::{Harm, Stake, str_field};
 use quorate_resources::ledger::{self, Passage, UndoHarm};
+use quorate_resources::undo::consent::site_subject;
 
 /// The search for removed users and keys ends after this many expansions of earlier deploys.
 const EXPANSIONS_MAX: usize = 3000;
@@ -27,7 +26,7 @@ const EXPANSIONS_MAX: usize = 3000;
 const BYTES_MAX: u64 = 64 << 20;
 
 /// Adds the resources of a graph file that `host` applies itself.
-pub(super) fn with_declared(
+fn with_declared(
     mut inventory: Inventory,
     part: Option<&Part>,
     host: &HostName,
@@ -45,43 +44,48 @@ pub(super) fn with_declared(
 }
 
 /// The resources of a graph file that name a version.
-pub(super) fn pins(part: &Part) -> impl Iterator<Item = (&ResourceId, &Fields)> {
+fn pins(part: &Part) -> impl Iterator<Item = (&ResourceId, &Fields)> {
     let resources = part.program.iter().flat_map(|program| &program.resources);
     resources
         .map(|spec| (&spec.id, &spec.fields))
         .filter(|(id, fields)| ledger::of(id.kind()).is_some_and(|undo| undo.pins_version(fields)))
 }
 
-/// Whether a resource without `once` has a content or a password to write.
-fn writes_over_others(spec: &ResourceSpec) -> bool {
-    let written = ["content", "source", "template", "fragments", "url", "password"];
-    !ledger::removes(&spec.fields) && written.iter().any(|name| spec.fields.contains_key(name))
+/// The resources of a graph file that delete a path, or the unmanaged files below it.
+fn deleting(part: &Part) -> impl Iterator<Item = &ResourceId> {
+    let resources = part.program.iter().flat_map(|program| &program.resources);
+    let files = resources.filter(|spec| spec.id.kind() == "file" && !spec.meta.noop);
+    let purges = |fields: &Fields| fields.get("purge") == Some(&Value::Bool(true));
+    files.filter(move |spec| ledger::removes(&spec.fields) || purges(&spec.fields)).map(|it| &it.id)
 }
 
 impl Checked {
     /// Notes whether the current or the next deploy of a host has `confirm: true`. Both count,
     /// because an outdated copy of the site may lack the key.
     pub(super) fn note_confirm(&mut self, host: &HostName, deploys: [Option<&Parts>; 2]) {
-        let [old, new] = deploys.map(|parts| {
-            let site = parts.and_then(|parts| parts.sites.get(parts.directory.graph_file(host)?));
-            site.is_some_and(|site| site.confirms())
-        });
+        let [old, new] = deploys
+            .map(|parts| parts.and_then(|it| it.site_of(host)).is_some_and(|site| site.confirms()));
         if old || new {
             self.confirming.insert(host.clone());
         }
         if old && !new && deploys[1].is_some() {
-            self.unguarded.insert(host.clone(), "confirm: true");
+            self.unguarded.push(host.clone());
         }
     }
 
-    pub(super) fn demand(&self, host: &HostName) -> Option<Demand> {
-        self.confirming.contains(host).then_some(Demand::Site)
+    pub(super) fn occasion(&self, host: &HostName) -> Occasion {
+        Occasion { is_rollback: self.harms.is_rollback, confirms: self.confirming.contains(host) }
     }
 
     /// `is_guess` says that the answer of the host decides.
-    fn add_harm(&mut self, host: &HostName, effect: Effect, subject: String, is_guess: bool) {
-        let change =
-            HarmfulChange { effect, subject, host: host.clone(), demand: self.demand(host) };
+    pub(super) fn add_harm(
+        &mut self,
+        host: &HostName,
+        effect: Effect,
+        subject: String,
+        is_guess: bool,
+    ) {
+        let change = HarmfulChange::new(host, effect, subject, self.occasion(host));
         if is_guess {
             self.harms.guessed.insert(change.clone());
         }
@@ -99,6 +103,10 @@ impl Checked {
     ) {
         if !is_rollback && old.undo.resources.is_empty() {
             return;
+        }
+        // Only the ledger knows what the deploys between the two compared ones have left behind.
+        if is_rollback && old.is_site {
+            self.questioned.insert(host.clone());
         }
         let next = new.and_then(|part| part.program.as_ref());
         let next = next.iter().flat_map(|program| &program.resources);
@@ -168,21 +176,67 @@ impl Checked {
 
     /// Notes the fields whose loss changes the host without any undo.
     pub(super) fn note_dropped_fields(&mut self, host: &HostName, old: &Part, new: &Part) {
+        let is_site = old.is_site;
         let (Some(old), Some(new)) = (&old.program, &new.program) else { return };
         let earlier = BTreeMap::from_iter(old.resources.iter().map(|it| (&it.id, &it.fields)));
-        let is_once =
-            |fields: &Fields| fields.get("once").is_some_and(|it| *it != Value::Bool(false));
 
         for spec in &new.resources {
             let Some(fields) = earlier.get(&spec.id).filter(|old| ***old != spec.fields) else {
                 continue;
             };
-            if is_once(fields) && !is_once(&spec.fields) && writes_over_others(spec) {
-                self.overwritten.push((host.clone(), spec.id.clone()));
+            if is_site && ledger::drops_once(fields, &spec.fields) {
+                self.ask_without_undos(host);
+                self.add_harm(host, Effect::Overwrites, spec.id.to_string(), true);
             }
             let undo = ledger::of(spec.id.kind());
             if undo.is_some_and(|it| it.returning_by_edit(fields, &spec.fields, None).is_some()) {
                 self.ask_without_undos(host);
+            }
+        }
+    }
+
+    /// Notes the deletions that a site declares anew, if it wants to be asked about them.
+    pub(super) fn note_deletions(&mut self, host: &HostName, old: Option<&Part>, new: &Part) {
+        if !Effect::Deletes.needs_consent(self.occasion(host)) {
+            return;
+        }
+        let earlier = BTreeSet::from_iter(old.into_iter().flat_map(deleting));
+        for id in deleting(new).filter(|id| !earlier.contains(id)) {
+            self.add_harm(host, Effect::Deletes, id.to_string(), false);
+        }
+    }
+
+    /// Notes a deploy that takes a host from a site with resources. It may be the wrong directory,
+    /// or the wrong cluster.
+    pub(super) fn note_replaced_site(&mut self, host: &HostName, old: &Part, new: Option<&Part>) {
+        let Some(program) = old.program.as_ref().filter(|_| old.is_site) else { return };
+        let is_other =
+            new.is_none_or(|new| new.program.as_ref().is_some_and(|it| it.name != program.name));
+        let is_empty = program.resources.is_empty() && program.collect.is_empty();
+        if is_other && !is_empty && !self.harms.is_rollback {
+            self.add_harm(host, Effect::ReplacesSite, site_subject(&program.name), false);
+        }
+    }
+
+    /// Notes the secrets that get an earlier value in a rollback. That value may have leaked.
+    pub(super) fn note_replaced_secrets(
+        &mut self,
+        host: &HostName,
+        deploys: [Option<&Parts>; 2],
+        known: &Known,
+    ) {
+        let [Some(current), Some(earlier)] = deploys.map(|parts| parts?.site_of(host)) else {
+            return;
+        };
+        if !Effect::RestoresSecret.needs_consent(self.occasion(host)) {
+            return;
+        }
+        let current = known.preview(host, |host| current.secrets_of(host));
+        for secret in known.preview(host, |host| earlier.secrets_of(host)) {
+            let mut versions = current.iter().filter(|other| other.variable == secret.variable);
+            if versions.any(|other| other.encrypted != secret.encrypted) {
+                let subject = format!("{} ({})", secret.variable, secret.path);
+                self.add_harm(host, Effect::RestoresSecret, subject, false);
             }
         }
     }
@@ -203,7 +257,10 @@ impl Checked {
         let undone = fates.iter().filter(|fate| matches!(fate.what, Difference::Undone { .. }));
         let undone: BTreeSet<&ResourceId> =
             undone.map(|fate| &fate.id).filter(|id| self.hold(host, id).is_none()).collect();
-        for (effect, id) in before.effects(&after, &undone) {
+        let uncollected = self.uncollected.get(host).cloned().unwrap_or_default();
+        let all_undone = undone.iter().copied().chain(&uncollected).collect();
+        for (effect, id) in before.effects(&after, &all_undone) {
+            // A host does not know yet that an export will be withdrawn.
             let is_guess = undone.contains(&id) && !after.removes(&id);
             self.add_harm(host, effect, id.to_string(), is_guess);
         }
@@ -218,8 +275,8 @@ impl Checked {
         store: &dyn Store,
         known: &Known,
         switches: &BTreeMap<&HostName, Switch>,
-        is_rollback: bool,
     ) -> Result<(), CommandError> {
+        let is_rollback = self.harms.is_rollback;
         let mut searches = std::mem::take(&mut self.new_access);
         let mut expansions = 0;
         let mut bytes = 0_u64;
@@ -263,10 +320,11 @@ impl Checked {
         Ok(())
     }
 
-    /// Notes each host that runs a commit which its next deploy lacks.
+    /// Notes each host that runs a commit which the checkout of the `new` deploy lacks.
     pub(super) fn note_reverted_commits(
         &mut self,
         known: &Known,
+        new: &Source,
         change: &Change<'_>,
         switches: &BTreeMap<&HostName, Switch>,
     ) {
@@ -284,27 +342,19 @@ impl Checked {
             if next.is_some_and(|next| next.has_files_of(record)) {
                 continue;
             }
-            let is_reverted = match change.new {
-                Some((_, new)) => new.checkout.as_ref().is_some_and(|own| {
-                    own.commit != deployed.commit && source::lacks(&new.path, &deployed.commit)
-                }),
-                None => {
-                    let earlier = next.and_then(|next| next.git.as_ref());
-                    earlier.is_none_or(|earlier| earlier.commit != deployed.commit)
-                }
-            };
+            let is_reverted = new.checkout.as_ref().is_some_and(|own| {
+                own.commit != deployed.commit && source::lacks(&new.path, &deployed.commit)
+            });
             if !is_reverted {
                 continue;
             }
 
-            if change.new.is_some() {
-                self.warnings += &format!(
-                    "warning: {} created deploy {id} from commit {:.10}, which is not in your Git \
-                     checkout; to keep its changes, run `git pull` first\n",
-                    shown(&record.by),
-                    shown(&deployed.commit)
-                );
-            }
+            self.warnings += &format!(
+                "warning: {} created deploy {id} from commit {:.10}, which is not in your Git \
+                 checkout; to keep its changes, run `git pull` first\n",
+                shown(&record.by),
+                shown(&deployed.commit)
+            );
             for host in hosts {
                 self.add_harm(
                     host,

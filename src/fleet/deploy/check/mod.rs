@@ -7,6 +7,7 @@ mod describe;
 mod exports;
 mod gather;
 mod harms;
+mod losses;
 mod parallel;
 mod parts;
 mod returns;
@@ -31,10 +32,11 @@ use crate::fleet::findings::{Findings, Mistake};
 use crate::fleet::known::{Known, read_directory};
 use quorate_base::diag::Diagnostic;
 use quorate_base::ident::{HostName, ResourceId, shown_up_to};
-use quorate_base::spec::{Fields, UndoWhen};
+use quorate_base::spec::Fields;
 use quorate_base::store::Store;
 use quorate_exchange::deploy::collectors::Forecasts;
-use quorate_exchange::deploy::harm::{Harms, Inventory, NewAccess};
+use quorate_exchange::deploy::consent::Withdrawals;
+use quorate_exchange::deploy::harm::{Harms, NewAccess};
 use quorate_exchange::deploy::preview::{
     self, ExportMove, HostChanges, HostPreview, Inputs, Preview, Programs, ResourceChange, Scene,
 };
@@ -78,23 +80,22 @@ pub(crate) struct Checked {
     pub(crate) moves: Vec<ExportMove>,
     /// The deploys whose files are damaged.
     pub(crate) damaged: BTreeSet<u64>,
-    /// The host that undoes the most resources, and their number.
-    pub(crate) most_undone: Option<(usize, HostName)>,
+    /// The largest number of resources that one host may undo, as far as the sites tell.
+    pub(crate) most_undone: usize,
+    pub(crate) withdrawals: Withdrawals,
+    /// The collected resources that each host undoes, because their exports are withdrawn.
+    pub(crate) uncollected: BTreeMap<HostName, Vec<ResourceId>>,
     /// The resources of which each host undoes at least a part.
     pub(crate) undone: BTreeMap<HostName, Vec<ResourceId>>,
     /// The resources whose undo each host will hold instead, with the reason.
     pub(crate) held: BTreeMap<HostName, BTreeMap<ResourceId, String>>,
-    /// Whether a host gets a site with the keys for undoing, or with `confirm`.
-    pub(crate) records: bool,
-    /// Whether a host leaves a site that undoes anything.
-    pub(crate) leaves_undoing_site: bool,
     pub(crate) harms: Harms,
     /// The hosts whose current or next site has `confirm: true`.
     confirming: BTreeSet<HostName>,
     /// The users and keys that each host gains, until the earlier deploys are searched for them.
     new_access: BTreeMap<HostName, NewAccess>,
-    /// The hosts whose site stops demanding consent, with the key that it loses.
-    unguarded: BTreeMap<HostName, &'static str>,
+    /// The hosts whose site loses that key.
+    unguarded: Vec<HostName>,
     /// What the undo of a resource destroys or stops, in plain words.
     undo_effects: BTreeMap<HostName, BTreeMap<ResourceId, String>>,
     /// The hosts whose past decides what the change does to them.
@@ -109,8 +110,6 @@ pub(crate) struct Checked {
     pub(crate) unanswered: BTreeMap<HostName, String>,
     /// The resources whose undo may bring back an older rule, on the hosts without an answer.
     pub(crate) doubtful: BTreeMap<HostName, Vec<ResourceId>>,
-    /// The resources that lose `once`.
-    pub(crate) overwritten: Vec<(HostName, ResourceId)>,
     inputs: Inputs,
 }
 
@@ -133,13 +132,6 @@ impl Checked {
         is_rollback: bool,
     ) -> Vec<ResourceChange> {
         let fates = undos::of(old, new, is_rollback);
-        self.leaves_undoing_site |= old.undo.resources.values().any(|it| it.when > UndoWhen::Never);
-        let drops_demand =
-            old.undo.demands_consent && new.is_some_and(|it| !it.undo.demands_consent);
-        if drops_demand && new.is_some_and(Part::may_run_undocmd) {
-            self.unguarded.insert(host.clone(), "undocmd: confirm");
-        }
-
         let mut due = Vec::new();
         for fate in &fates {
             let new = new.filter(|_| !is_rollback);
@@ -153,12 +145,9 @@ impl Checked {
             return fates;
         }
 
-        if due.len() > self.most_undone.as_ref().map_or(0, |(count, _)| *count) {
-            self.most_undone = Some((due.len(), host.clone()));
-        }
         self.questioned.insert(host.clone());
         self.undone.insert(host.clone(), due.iter().map(|it| it.id.clone()).collect());
-        self.harms.commands.extend(commands::of(host, old, new, &due));
+        self.harms.commands.extend(commands::of(host, old, &due));
         self.undo_effects.insert(host.clone(), describe::undo_effects(old, &due));
         fates
     }
@@ -169,24 +158,36 @@ impl Checked {
     }
 
     fn warn_about_consent(&mut self) {
-        let keys = self.unguarded.iter().map(|(host, key)| (host.to_string(), key.to_string()));
-        for (hosts, key) in grouped(keys) {
+        if !self.unguarded.is_empty() {
             self.warnings += &format!(
-                "warning: this removes `{key}` from {hosts}, so later deploys do not ask\n"
+                "warning: this removes `confirm: true` from {}, so later deploys ask less\n",
+                names(&self.unguarded)
             );
         }
     }
 }
 
-/// A change to check: a new deploy or a rollback.
+/// A change to check: a new deploy, a rollback, or the removal of a host.
 pub(crate) struct Change<'a> {
     pub(crate) after: &'a Deploys,
     /// The new deploy, which is not in the store yet: its deploy number and its files.
     pub(crate) new: Option<(u64, &'a Source)>,
     pub(crate) depth: Depth,
+    /// The host that leaves the cluster. The deploys then stay as they are.
+    pub(crate) removed_host: Option<&'a HostName>,
 }
 
-/// What a check computes. Only a comparison needs the files of the previous deploys.
+impl<'a> Change<'a> {
+    pub(crate) fn new(after: &'a Deploys, new: Option<(u64, &'a Source)>, depth: Depth) -> Self {
+        Change { after, new, depth, removed_host: None }
+    }
+
+    fn is_rollback(&self) -> bool {
+        self.new.is_none() && self.removed_host.is_none()
+    }
+}
+
+/// What a check computes, besides the mistakes and the harms.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Depth {
     Mistakes,
@@ -227,18 +228,9 @@ pub(crate) async fn check(
         let users = Vec::from_iter(hosts.iter().filter(|host| switches[host].after == Some(id)));
         (id, Parts::of(source.directory.clone(), Some(&source.path), &hosts, &users, known))
     });
-    // New rules meet old exports, and guards remember them.
-    let compares =
-        !matches!(change.depth, Depth::Mistakes | Depth::OneStep) || !known.exports.is_empty();
     let mut users: BTreeMap<u64, Vec<&HostName>> = BTreeMap::new();
     for (&host, switch) in &switches {
-        let needs_before = |id: &u64| {
-            compares
-                || known.deploys.get(*id).is_some_and(|it| it.allow_undo.is_some())
-                || new.as_ref().is_some_and(|(_, new)| needs_comparison(new, host, known))
-        };
-        let needed = [switch.before.filter(needs_before), switch.after];
-        for id in BTreeSet::from_iter(needed.into_iter().flatten()) {
+        for id in BTreeSet::from_iter([switch.before, switch.after].into_iter().flatten()) {
             users.entry(id).or_default().push(host);
         }
     }
@@ -261,19 +253,12 @@ pub(crate) async fn check(
     }
     let mut checked = compare(known, &change, &switches, &deploys);
     checked.warnings.insert_str(0, &unreadable);
-    checked.harms.is_rollback = change.new.is_none();
     checked.warn_about_consent();
     checked.keep_permitted_moves(store).await;
-    checked.note_returning_access(store, known, &switches, change.new.is_none()).await?;
-    // Only the ledgers know what the deploys between the two compared ones have left behind.
-    for (id, record) in known.deploys.active().filter(|(_, record)| record.allow_undo.is_some()) {
-        if change.new.is_none() && change.after.get(id).is_none() {
-            let reached =
-                switches.iter().filter(|(host, own)| own.is_target && record.is_for(host));
-            checked.questioned.extend(reached.map(|(host, _)| HostName::clone(host)));
-        }
+    checked.note_returning_access(store, known, &switches).await?;
+    if let Some((_, source)) = change.new {
+        checked.note_reverted_commits(known, source, &change, &switches);
     }
-    checked.note_reverted_commits(known, &change, &switches);
     if let Some((id, _)) = change.new.filter(|_| !checked.undone.is_empty()) {
         let before = |host: &HostName| deploys.get(&switches[host].before?);
         checked.blame_selectors(before, &deploys[&id], known);
@@ -287,13 +272,6 @@ pub(crate) async fn check(
         );
     }
     Ok(Checked { damaged, retired, ..checked })
-}
-
-/// Whether the deploy `new` can harm a host even if the host's current deploy undoes nothing.
-fn needs_comparison(new: &Parts, host: &HostName, known: &Known) -> bool {
-    let part = new.of_host(host);
-    part.is_none_or(|part| harms::pins(part).next().is_some())
-        || harms::with_declared(Inventory::default(), part, host, known).may_harm()
 }
 
 /// The decommissioned hosts that still run, and get another deploy.
@@ -332,8 +310,10 @@ fn compare(
     let (site, exports) = (known.site.clone(), known.exports.clone());
     let inputs =
         deploys.values().flat_map(|parts| parts.inputs.clone()).collect::<BTreeMap<_, _>>();
-    let mut scene = Scene { site, exports, inputs, ..Scene::default() };
+    let removed_host = change.removed_host.cloned();
+    let mut scene = Scene { site, exports, inputs, removed_host, ..Scene::default() };
     let (mut checked, mut found) = (Checked::default(), Findings::default());
+    checked.harms.is_rollback = change.is_rollback();
     let mut emptied = Vec::new();
     for (&host, &Switch { before, after, is_target }) in switches {
         if is_target || change.new.is_none() {
@@ -369,6 +349,7 @@ fn compare(
     }
     let mismatches =
         rules::note_mismatches(&preview, &mut checked.collectors, change.new.is_some());
+    let withdrawn = checked.note_withdrawals(&preview, known, change.removed_host);
     let mut stranded = String::new();
     if change.depth != Depth::OneStep {
         stranded = checked.note_stranded(&preview, known);
@@ -392,12 +373,29 @@ fn compare(
         if let Some(new) = new.filter(|_| is_target) {
             forgotten.add(old, new);
         }
-        checked.note_confirm(&host, [before, after].map(|id| deploys.get(&id?)));
+        let versions = [before, after].map(|id| deploys.get(&id?));
+        checked.note_confirm(&host, versions);
+        if let Some(new) = new.filter(|_| Some(&host) != change.removed_host) {
+            checked.note_uncollected(&host, new, &withdrawn, &preview);
+            // Between two steps, a rule and its exports may not match yet.
+            if new.is_site && change.depth != Depth::OneStep {
+                checked.note_emptied_rules(&host, &preview);
+            }
+        }
+        checked.note_many_undos(&host);
         // A host that keeps its deploy can be harmed only by what it collects.
         let own = if is_target { [old, new] } else { [None, None] };
         checked.note_harms(&host, own, &fates, &preview, known);
+        if !is_target {
+            checked.hold_unrecorded_harms(&host);
+        }
         if let [Some(old), new] = own {
             checked.note_reopenings(&host, old, new, change.new.is_none());
+            checked.note_replaced_site(&host, old, new);
+            checked.note_replaced_secrets(&host, versions, known);
+        }
+        if let [old, Some(new)] = own {
+            checked.note_deletions(&host, old, new);
         }
         if let [Some(old), Some(new)] = own {
             checked.note_dropped_fields(&host, old, new);
@@ -423,6 +421,7 @@ fn compare(
                 }
                 checked.added.insert(host.clone(), added);
                 undos::merge(&mut changes, fates);
+                checked.list_uncollected(&host, &mut changes);
                 checked.changes.insert(host, changes);
             }
             // Another host's errors count only if the new exports cause them.
@@ -450,7 +449,6 @@ fn compare(
     }
     (checked.mistakes, checked.report) = found.report(Diagnostic::is_error);
     if let Some((id, source)) = change.new {
-        checked.records = deploys[&id].sites.values().any(|it| it.confirms() || it.has_undo_keys());
         checked.warnings = found.report(|one| !one.is_error()).1;
         checked.warnings += &warnings::of(&deploys[&id], &source.private, known);
         checked.warnings += &forgotten.warnings();

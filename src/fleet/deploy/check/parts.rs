@@ -11,7 +11,7 @@ use crate::fleet::findings::{diagnostics, template_of};
 use crate::fleet::known::Known;
 use quorate_base::diag::{Diagnostic, Sources, Span};
 use quorate_base::ident::{HostName, ResourceId};
-use quorate_base::spec::{UndoPolicy, UndoWhen, Value};
+use quorate_base::spec::{UndoPolicy, Value};
 use quorate_exchange::deploy::preview::Inputs;
 use quorate_exchange::deploy::{DeployedFiles, Directory, Input};
 use quorate_resources::graph::{Program, ResourceSpec};
@@ -36,6 +36,8 @@ pub(super) struct Part {
     pub(super) program: Option<Arc<Program>>,
     pub(super) findings: Vec<Diagnostic>,
     pub(super) undo: Arc<UndoPolicy>,
+    /// False for a plain graph file.
+    pub(super) is_site: bool,
 }
 
 /// The graph files of a directory, and the input files that they refer to.
@@ -54,13 +56,6 @@ pub(super) struct Parts {
 type Origins = BTreeMap<String, BTreeSet<String>>;
 
 impl Part {
-    /// Whether a resource has an `undocmd` that a later deploy or rollback can run.
-    pub(super) fn may_run_undocmd(&self) -> bool {
-        let mut resources = self.program.iter().flat_map(|program| &program.resources);
-        resources
-            .any(|it| it.fields.contains_key("undocmd") && self.undo.when(&it.id) > UndoWhen::Never)
-    }
-
     /// The text of the graph file.
     pub(super) fn text(&self) -> &str {
         self.sources.locate(Span::default()).1
@@ -164,7 +159,14 @@ impl Parts {
             };
             files.insert(
                 name.to_owned(),
-                Part { name: name.to_owned(), sources, program, findings, undo: Arc::default() },
+                Part {
+                    name: name.to_owned(),
+                    sources,
+                    program,
+                    findings,
+                    undo: Arc::default(),
+                    is_site: false,
+                },
             );
         }
         let mut expanded = BTreeMap::new();
@@ -178,7 +180,7 @@ impl Parts {
                 let (name, sources) = (name.clone(), source.sources().clone());
                 let findings = [&files[&name].findings[..], &findings].concat();
                 let undo = memo.undo.clone();
-                (host.clone(), Part { name, sources, program, findings, undo })
+                (host.clone(), Part { name, sources, program, findings, undo, is_site: true })
             }));
         }
         let (inputs, origins) =
@@ -189,6 +191,10 @@ impl Parts {
     /// The graph file of this host.
     pub(super) fn of_host(&self, host: &HostName) -> Option<&Part> {
         self.expanded.get(host).or_else(|| self.files.get(self.directory.graph_file(host)?))
+    }
+
+    pub(super) fn site_of(&self, host: &HostName) -> Option<&Source> {
+        self.sites.get(self.directory.graph_file(host)?)
     }
 
     /// For each host with a site, what identifies the change of each resource.

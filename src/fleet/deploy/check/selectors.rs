@@ -10,8 +10,7 @@ use crate::fleet::select::Nearest;
 use quorate_base::diag::Span;
 use quorate_base::ident::{HostName, ResourceId, counted, shown};
 use quorate_exchange::deploy::SITE_FILE;
-use quorate_exchange::deploy::consent::Demand;
-use quorate_exchange::deploy::harm::{Effect, HarmfulChange};
+use quorate_exchange::deploy::harm::Effect;
 use quorate_resources::undo::Coverage;
 use quorate_site::expand::mcl::Mode;
 use quorate_site::expand::{Memo, Source};
@@ -126,19 +125,11 @@ impl Checked {
         }
 
         let causes = parallel::map(&suspects, |(): &mut (), it| it.causes(after, known));
-        for (Suspect { host, .. }, causes) in suspects.iter().zip(causes) {
-            for command in self.harms.commands.iter_mut().filter(|it| it.host == **host) {
-                if let Some(name) = causes.get(&command.resource) {
-                    command.demand = Some(Demand::UnmatchedName(name.clone()));
-                }
-            }
+        let hosts = Vec::from_iter(suspects.iter().map(|suspect| suspect.host.clone()));
+        for (host, causes) in hosts.iter().zip(causes) {
             for (id, name) in causes {
-                self.harms.changes.insert(HarmfulChange {
-                    effect: Effect::Undoes,
-                    subject: id.to_string(),
-                    host: (*host).clone(),
-                    demand: Some(Demand::UnmatchedName(name)),
-                });
+                self.add_harm(host, Effect::UndoesByName, id.to_string(), false);
+                self.harms.unmatched_names.insert(id.to_string(), name);
             }
         }
     }
@@ -187,7 +178,7 @@ impl Suspect<'_> {
         after: &Parts,
         known: &Known,
     ) -> Option<Vec<&ResourceId>> {
-        let site = after.sites.get(after.directory.graph_file(self.host)?)?;
+        let site = after.site_of(self.host)?;
         let mut memo = Memo::default();
         memo.mcl.mode = Mode::Plan;
         memo.assumed_terms = terms.to_vec();

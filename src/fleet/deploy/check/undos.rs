@@ -58,9 +58,6 @@ pub(super) fn of(before: &Part, after: Option<&Part>, is_rollback: bool) -> Vec<
 
 /// Why a host that gets the deploy `after` holds the undo of a resource, as far as the files tell.
 pub(super) fn hold(before: &Part, after: &Part, id: &ResourceId) -> Option<&'static str> {
-    if before.program.as_ref()?.name != after.program.as_ref()?.name {
-        return Some("`graph` has another name");
-    }
     let roles = &before.undo.resources.get(id)?.roles;
     after.undo.is_emptied(roles).then_some("the file of a role is empty")
 }

@@ -18,7 +18,7 @@ use crate::fleet::deploy::{NOTHING_DEPLOYED, failed};
 use quorate_base::ident::{HostName, counted, shown_up_to};
 use quorate_exchange::deploy::contents::{Gap, Unwanted};
 use quorate_exchange::deploy::{
-    BYTES_MAX, Checkout, Directory, PATH_BYTES_MAX, SITE_FILE, SourceFile, check_limits,
+    BYTES_MAX, Checkout, Directory, EMPTY_MARK, PATH_BYTES_MAX, SITE_FILE, SourceFile, check_limits,
 };
 use quorate_site::expand;
 
@@ -139,6 +139,10 @@ pub(crate) fn read<'a>(
             Some(gap) => notes.push_str(&format!("warning: {} {gap}\n", shown_path(path))),
             None => {}
         }
+    }
+    for folder in listing.empty.iter().filter(|folder| listing.uses().needs(folder)) {
+        let path = format!("{folder}/{EMPTY_MARK}");
+        files.push(SourceFile { path, executable: false, bytes: Vec::new() });
     }
     let is_site = |file: &SourceFile| {
         !file.path.contains('/')

@@ -42,6 +42,8 @@ pub(super) struct Listing {
     above: Ignores,
     /// The directories that other users cannot enter.
     pub(super) closed: BTreeSet<String>,
+    /// The directories that have no entry at all.
+    pub(super) empty: Vec<String>,
     pub(super) index: BTreeMap<String, Tracked>,
     /// After the walk, every link is replaced by the entries that it leads to.
     pub(super) entries: BTreeMap<String, Entry>,
@@ -146,6 +148,8 @@ impl Listing {
             self.submodules.contains(&place) || self.index.get(folder) == Some(&Tracked::Submodule);
         if is_submodule && entries.iter().all(|entry| entry.file_name() == ".git") {
             self.entries.insert(folder.to_owned(), Entry::Gap(Gap::Submodule));
+        } else if entries.is_empty() && inherited.is_none() {
+            self.empty.push(folder.to_owned());
         }
         let mut folders = Vec::new();
         for entry in entries {

@@ -62,7 +62,7 @@ impl Preview<'_> {
 }
 
 /// The rules in the full form, without their places in the file.
-fn rules(interest: &Interest) -> Vec<FullRule> {
+pub(super) fn rules(interest: &Interest) -> Vec<FullRule> {
     let span = Span::default();
     let full = |rule: &CollectRule| match rule {
         CollectRule::Full(rule) => FullRule { span, ..FullRule::clone(rule) },
@@ -72,7 +72,11 @@ fn rules(interest: &Interest) -> Vec<FullRule> {
 }
 
 /// The old rule that gathers the same resource, has the same name, or was renamed to `rule`.
-fn predecessor<'r>(rule: &FullRule, old: &'r [FullRule], new: &[FullRule]) -> Option<&'r FullRule> {
+pub(super) fn predecessor<'r>(
+    rule: &FullRule,
+    old: &'r [FullRule],
+    new: &[FullRule],
+) -> Option<&'r FullRule> {
     let gathers_same = |it: &&FullRule| {
         it.gather.as_ref().zip(rule.gather.as_ref()).is_some_and(|(old, new)| old.id == new.id)
     };

@@ -13,7 +13,7 @@ use super::{
     StepResult, StopCause, rules,
 };
 use crate::deploy::collectors::Forecasts;
-use crate::deploy::consent::ShownCommands;
+use crate::deploy::consent::PreviewRecord;
 use crate::deploy::health::BrokenTarget;
 use crate::deploy::progress::HostState;
 use crate::deploy::rollback::{self, RollbackSteps};
@@ -49,8 +49,8 @@ pub(super) struct BackwardRollout {
     at: Option<usize>,
     /// The hosts to wait for.
     hosts: BTreeSet<HostName>,
-    /// The commands that the operator has seen.
-    seen: ShownCommands,
+    /// What the operator has confirmed.
+    seen: PreviewRecord,
     expected: Expectation,
     collectors: CollectorHistory,
     start: Duration,
@@ -69,7 +69,7 @@ impl BackwardRollout {
             steps: Vec::new(),
             at: Some(0),
             hosts: BTreeSet::new(),
-            seen: ShownCommands::default(),
+            seen: PreviewRecord::default(),
             expected: Expectation::default(),
             collectors: CollectorHistory::default(),
             start: Duration::ZERO,
@@ -202,6 +202,7 @@ impl BackwardRollout {
             }
         }
         self.expected.probe_timeouts = plan.probe_timeouts;
+        self.seen.withdrawals = plan.withdrawals;
         self.hosts = plan.hosts.into_iter().collect();
         self.collectors = CollectorHistory::new(plan.collectors);
 
@@ -297,8 +298,8 @@ impl BackwardRollout {
     }
 
     /// Call this before the first step.
-    pub(super) fn begin(&mut self, context: &RolloutContext, seen: ShownCommands) {
-        self.seen = seen;
+    pub(super) fn begin(&mut self, context: &RolloutContext, seen: &PreviewRecord) {
+        self.seen.merge(seen);
         self.start = context.now;
         // The hosts of an interrupted step may still be restarting their services.
         if self.continued().is_some() {
@@ -358,7 +359,7 @@ impl BackwardRollout {
                 at: context.now.as_secs(),
                 highest: deploys.iter().next_back().map(|(id, _)| id),
                 automatic: self.failed_deploy().is_some(),
-                // Only the oldest deploy lists the commands.
+                // Only the oldest deploy has the preview.
                 undocmds: Some(std::mem::take(&mut seen)),
                 later: later.to_vec(),
             };
@@ -443,14 +444,13 @@ impl BackwardRollout {
         context: &RolloutContext,
         last_step: StepResult,
     ) -> RolloutOutcome {
-        let may_undo = self.records().iter().any(|record| record.allow_undo.is_some());
         let has_waited = !context.settings.wait.is_zero();
         let result = RollbackResult {
             ids: self.numbers(),
             newest: self.marked.as_ref().and_then(Deploys::newest).map(|(id, _)| id),
             states: last_step.states,
             collectors: self.collectors.outcomes.clone(),
-            undoing: if may_undo && has_waited { self.hosts.clone() } else { BTreeSet::new() },
+            undoing: if has_waited { self.hosts.clone() } else { BTreeSet::new() },
             duration: context.now.saturating_sub(self.start),
         };
         match &self.cause {

@@ -8,7 +8,7 @@ use super::{
     StepResult,
 };
 use crate::deploy::collectors::Forecasts;
-use crate::deploy::consent::ShownCommands;
+use crate::deploy::consent::{PreviewRecord, Withdrawals};
 use crate::deploy::harm::Harms;
 use crate::deploy::health::BrokenTarget;
 use crate::deploy::shifts::ServiceShifts;
@@ -32,7 +32,7 @@ pub enum RolloutEffect {
     Check(CheckRequest),
     /// Show what the check has found, and obtain the consent for its harms. The operator has seen
     /// these commands before. Answer: [`RolloutEvent::Confirmed`].
-    Confirm(ShownCommands),
+    Confirm(PreviewRecord),
 
     /// Write without the deploy lock, if the deploys are still those that were read last. Answer:
     /// [`RolloutEvent::Stored`] or [`RolloutEvent::NeedsLock`].
@@ -84,7 +84,7 @@ pub enum RolloutEvent {
     Digest(String),
     Checked(Box<RolloutPrediction>),
     /// All commands that the operator has seen now.
-    Confirmed(ShownCommands),
+    Confirmed(PreviewRecord),
     Stored,
     NeedsLock,
     Watching,
@@ -147,8 +147,9 @@ pub struct RolloutPrediction {
     pub collectors: Forecasts,
     /// The deploys whose files are damaged.
     pub damaged: BTreeSet<u64>,
-    /// Whether a host gets a site with the keys for undoing, or with `confirm`.
-    pub may_undo: bool,
+    /// The largest number of resources that one host may undo.
+    pub most_undone: usize,
+    pub withdrawals: Withdrawals,
     pub harms: Harms,
 }
 

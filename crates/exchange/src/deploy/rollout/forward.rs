@@ -14,7 +14,7 @@ use super::{
     StopCause, rules,
 };
 use crate::deploy::collectors::Forecasts;
-use crate::deploy::consent::ShownCommands;
+use crate::deploy::consent::PreviewRecord;
 use crate::deploy::health::BrokenTarget;
 use crate::deploy::steps::given_order;
 use crate::deploy::{DeployRecord, Deploys, Submission, health, progress, stages};
@@ -26,8 +26,8 @@ pub(super) struct ForwardRollout {
     request: DeployRequest,
     /// The first check. The operator has seen its harms.
     plan: RolloutPrediction,
-    /// The commands that the operator has seen.
-    seen: ShownCommands,
+    /// What the operator has confirmed.
+    seen: PreviewRecord,
     /// See [`stages`]. Empty if all hosts get the deploy at once.
     stages: Vec<Option<Vec<String>>>,
     order: TurnOrder,
@@ -52,7 +52,7 @@ impl ForwardRollout {
         ForwardRollout {
             request,
             plan: RolloutPrediction::default(),
-            seen: ShownCommands::default(),
+            seen: PreviewRecord::default(),
             stages: Vec::new(),
             order: TurnOrder::default(),
             at: 0,
@@ -156,9 +156,10 @@ impl ForwardRollout {
         &mut self,
         context: &RolloutContext,
         plan: RolloutPrediction,
-    ) -> ShownCommands {
-        if plan.may_undo {
-            self.request.allow_undo.get_or_insert(undo::LIMIT);
+    ) -> PreviewRecord {
+        // Without consent for so many undos, the rollout ends before it stores anything.
+        if plan.most_undone > undo::LIMIT {
+            self.request.allow_undo = self.request.allow_undo.max(Some(plan.most_undone));
         }
         self.plan = plan;
         self.expected.probe_timeouts = std::mem::take(&mut self.plan.probe_timeouts);
@@ -170,9 +171,10 @@ impl ForwardRollout {
     pub(super) fn plan_steps(
         &mut self,
         context: &mut RolloutContext,
-        seen: ShownCommands,
+        seen: PreviewRecord,
     ) -> Result<Option<CollectorWait>, StopCause> {
         self.seen = seen;
+        self.seen.withdrawals.append(&mut self.plan.withdrawals);
         if context.settings.steps.is_empty() {
             return Ok(None);
         }

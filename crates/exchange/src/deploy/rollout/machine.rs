@@ -14,7 +14,7 @@ use super::{
     RolloutOutcome, RolloutPrediction, RolloutProgress, RolloutSettings, StepResult, StopCause,
 };
 use crate::deploy::collectors::Outcome;
-use crate::deploy::consent::ShownCommands;
+use crate::deploy::consent::PreviewRecord;
 use crate::deploy::progress::{self, HostState, KnownHost};
 use crate::deploy::{DeployRecord, health};
 use quorate_base::ident::HostName;
@@ -320,7 +320,7 @@ impl RolloutMachine {
     }
 
     fn prepare_rollback(&mut self, next: RollbackPreparation) -> Transition {
-        let nothing = ShownCommands::default();
+        let nothing = PreviewRecord::default();
         match next {
             RollbackPreparation::Check(check) => {
                 Ok(self.ask(RolloutEffect::Check(check), Phase::Planning))
@@ -334,7 +334,7 @@ impl RolloutMachine {
     }
 
     /// `seen` has the commands that the operator has agreed to.
-    fn begin(&mut self, seen: ShownCommands) -> Transition {
+    fn begin(&mut self, seen: PreviewRecord) -> Transition {
         match &mut self.direction {
             Direction::Forward(forward) => {
                 if let Some(survey) = forward.plan_steps(&mut self.context, seen)? {
@@ -344,7 +344,7 @@ impl RolloutMachine {
                     return self.end_survey(&survey);
                 }
             }
-            Direction::Backward(backward) => backward.begin(&self.context, seen),
+            Direction::Backward(backward) => backward.begin(&self.context, &seen),
         }
         self.begin_step()
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::*;
 use crate::deploy::harm::{Effect, HarmfulChange};
-use crate::deploy::{Changes, DeployRecord, Deploys, RolledBack, consent};
+use crate::deploy::{Changes, DeployRecord, Deploys, RolledBack};
 use crate::exchange::acks::Ack;
 use crate::exchange::convergence::{ConvergenceRecord, DeployStatus, Pause};
 use crate::exchange::{Address, Content, Export};
@@ -244,7 +244,7 @@ impl Model {
                 effect: Effect::StopsService,
                 subject: "svc[web]".to_owned(),
                 host: prediction.hosts[0].clone(),
-                demand: Some(consent::Demand::Site),
+                needs_consent: true,
             });
         }
         RolloutEvent::Checked(Box::new(prediction))

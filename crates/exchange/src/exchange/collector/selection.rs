@@ -1,12 +1,37 @@
-//! Tells a plan which exports each rule can use, whatever its guard makes of their number.
+//! Tells a plan and the ledger which exports each rule can use, whatever its guard makes of their
+//! number.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::judgements::Verdict;
 use super::{Collector, Input, Rule};
 use crate::exchange::Address;
+use quorate_base::ident::ResourceId;
+use quorate_resources::ledger::CollectedFrom;
+
+impl Collector {
+    /// The resources that these rules make of single exports, each with its source.
+    pub fn sources(&self, rules: &BTreeSet<Arc<str>>) -> BTreeMap<ResourceId, CollectedFrom> {
+        let mut all: BTreeMap<ResourceId, CollectedFrom> = BTreeMap::new();
+        if rules.is_empty() {
+            return all;
+        }
+        for (export, verdicts) in self.judgements.all() {
+            for verdict in verdicts.iter() {
+                let Verdict::Taken(at, made) = verdict else { continue };
+                let rule = self.rules.all[*at].name();
+                if rules.contains(&rule) {
+                    let new = || CollectedFrom { rule: rule.to_string(), exports: Vec::new() };
+                    let [_, path] = export.address.paths();
+                    all.entry(made.id.clone()).or_insert_with(new).exports.push(path);
+                }
+            }
+        }
+        all
+    }
+}
 
 /// The exports of each rule, by its name. An export for which a template fails is left out.
 pub fn by_rule(input: Input<'_>) -> BTreeMap<Arc<str>, Vec<Address>> {

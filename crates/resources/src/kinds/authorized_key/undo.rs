@@ -116,8 +116,12 @@ impl Undo for Keys {
         Profile::ending_access()
     }
 
+    fn needs_no_original(&self) -> bool {
+        true
+    }
+
     fn outlasts_resource(&self, entry: &Entry) -> bool {
-        entry.before::<Before>().is_ok_and(|before| before.line.is_some())
+        !entry.adopted && entry.before::<Before>().is_ok_and(|before| before.line.is_some())
     }
 
     fn may_restore(&self, _: &ResourceId, fields: &Fields, passage: Passage) -> Option<UndoHarm> {
@@ -155,6 +159,7 @@ impl Undo for Keys {
 fn undo(job: &Job) -> Result<Effect, String> {
     let cx = &job.cx;
     let Before { key, line } = job.entry.before()?;
+    let line = line.filter(|_| !job.entry.adopted);
     let user = look_up(&key.user)?;
     let files = key.files(user.as_ref());
     let stays = |path: &Path| key.is_declared_in(path, cx);

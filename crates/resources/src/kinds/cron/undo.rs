@@ -39,8 +39,13 @@ impl Undo for Jobs {
         Profile::waiting_for(Patience::Successor)
     }
 
+    fn needs_no_original(&self) -> bool {
+        true
+    }
+
     fn outlasts_resource(&self, entry: &Entry) -> bool {
-        entry.before::<[Option<String>; 2]>().is_ok_and(|[_, timer]| timer.is_some())
+        !entry.adopted
+            && entry.before::<[Option<String>; 2]>().is_ok_and(|[_, timer]| timer.is_some())
     }
 
     async fn undo(&self, job: &Job) -> Result<Effect, String> {
@@ -48,7 +53,8 @@ impl Undo for Jobs {
         let absent =
             KIND.inverse(&owner.fields()).and_then(|it| fields::read(&owner.id(), &it).ok());
         let Some(cron) = absent else { return Ok(Effect::kept("its name is not that of a timer")) };
-        let before: [Option<String>; 2] = job.entry.before()?;
+        let before: [Option<String>; 2] =
+            if job.entry.adopted { [None, None] } else { job.entry.before()? };
         let now = cron.texts();
         if job.is_rollback() && now == before {
             return Ok(Effect::Nothing);

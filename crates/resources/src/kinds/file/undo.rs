@@ -101,6 +101,12 @@ impl Intent<'_> {
             return Ok(());
         }
         let mut notes = recorder.notes(object);
+        if let Some(entry) = notes.get(&Part::Existence).filter(|entry| entry.owner.has_once())
+            && ledger::overwrites(&recorder.fields)
+        {
+            self.spare_work_of_others(entry)?;
+            recorder.take_over(entry.n)?;
+        }
         let is_first = notes.first(KIND, &Part::Existence, seen.is_some());
         if self.new.as_deref() == Some(DIRECTORY) {
             notes.creates_directory();
@@ -144,11 +150,25 @@ impl Intent<'_> {
             };
             match saved {
                 Ok(()) => RECORDS.places().add_entry(&copy),
-                Err(_) if recorder.is_gathered => {}
+                Err(_) if recorder.is_collected => {}
                 Err(error) => return Err(explain(&copy, &error)),
             }
         }
         Ok(())
+    }
+
+    /// Fails if the run would replace what `once` has protected. With consent, the entry has
+    /// already passed to the new declaration.
+    fn spare_work_of_others(&self, entry: &Entry) -> Result<(), String> {
+        let (now, _) = Snapshot::at(self.place).map_err(|error| self.unreadable(&error))?;
+        if self.new.is_none() || now == Snapshot::Missing || entry.written.contains(&now.token()) {
+            return Ok(());
+        }
+        Err(format!(
+            "{} had `once`, and others have written it; to keep their content, write `once: true` \
+             again, or else delete the file",
+            self.path.display()
+        ))
     }
 
     fn note_rights(&self, notes: &mut Notes<'_>, seen: Option<EntryInfo>) {
@@ -196,7 +216,7 @@ fn small_original(state_dir: &Path, n: u64) -> Option<Vec<u8>> {
 /// The original content of an entry, unless it has come back to its path.
 pub fn unrestored_original(entry: &Entry, state_dir: &Path) -> Option<Vec<u8>> {
     let path = entry.claim.path().filter(|_| entry.claim.aspect == Part::Content)?;
-    if entry.fate == (Fate::Done { changed: true }) {
+    if entry.adopted || entry.fate == (Fate::Done { changed: true }) {
         return None;
     }
     let content = small_original(state_dir, entry.n)?;
@@ -242,7 +262,7 @@ impl Undo for Files {
     }
 
     fn fields(&self) -> &'static [&'static str] {
-        &[VALIDATE, CHECKSUM]
+        &[VALIDATE, CHECKSUM, "once"]
     }
 
     fn profile(&self, entry: &Entry) -> Profile {

@@ -95,7 +95,7 @@ const CONDUCT: Conduct = Conduct {
 };
 
 /// The kind `pkg`.
-pub(super) static KIND: Kind = Kind {
+pub(crate) static KIND: Kind = Kind {
     unblocks: true,
     inputs: |_| &["source"],
     inverse: |_| {

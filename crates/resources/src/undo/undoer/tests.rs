@@ -17,7 +17,7 @@ const ROLLED_BACK: Fate = Fate::Due(Reason::Rollback);
 
 type Change = fn(&mut Host);
 
-/// A host on which deploy 2 has run `exec[db]`. Deploy 3 drops it, and has shown its `undocmd`.
+/// A host on which deploy 2 has run `exec[db]`. Deploy 3 drops it, with consent to its `undocmd`.
 #[derive(Default)]
 struct Host {
     undoer: Undoer,
@@ -30,6 +30,8 @@ struct Host {
     running: Vec<ResourceId>,
     site: Deselected,
     is_disk_full: bool,
+    /// The resources whose undo a dry run finds to be harmful.
+    surprising: BTreeSet<String>,
 }
 
 #[derive(Default)]
@@ -60,8 +62,8 @@ impl Host {
         host.conditions.site = "new".into();
         host.conditions.supply = Supply::Deploys;
         host.history.running = Some(Deploy::new(3, ""));
-        let shown = Some([fingerprint(&fields())].into());
-        host.history.notices = Some(vec![Notice { follows: 0..=2, shown, confirmed: [].into() }]);
+        let confirmed = [fingerprint(&fields())].into();
+        host.history.notices = Some(vec![Notice { follows: 0..=2, confirmed }]);
         host.record(&command());
         host
     }
@@ -123,6 +125,9 @@ impl Host {
             for_steps: &Arc::new(Ledger::empty("/nonexistent".as_ref())),
         };
         let mut effects = self.undoer.step(view, &self.site, event);
+        if let [Effect::Examine(_)] = effects[..] {
+            return self.feed(Event::Examined(self.surprising.clone()));
+        }
         if let Some(Effect::Save(revision)) = effects.pop_if(|it| matches!(it, Effect::Save(_))) {
             assert!(effects.iter().all(|it| matches!(it, Effect::Report(_))), "it acts too early");
             self.entries.extend(revision.changed.into_iter().map(|entry| (entry.n, entry)));
@@ -145,7 +150,7 @@ impl Host {
 }
 
 /// Each hold, with the fate that its entry gets at a later rollback.
-const HOLDS: [(Hold, Fate); 11] = [
+const HOLDS: [(Hold, Fate); 10] = [
     (Hold::TooMany, ROLLED_BACK),
     (Hold::Label, Fate::Held(Hold::Label)),
     (Hold::Input, Fate::Held(Hold::Input)),
@@ -155,7 +160,6 @@ const HOLDS: [(Hold, Fate); 11] = [
     (Hold::Lockout, ROLLED_BACK),
     (Hold::NeverSucceeded, Fate::Held(Hold::NeverSucceeded)),
     (Hold::EmptyRole, ROLLED_BACK),
-    (Hold::Unseen, Fate::Held(Hold::Unseen)),
     (Hold::Unconfirmed, Fate::Held(Hold::Unconfirmed)),
 ];
 
@@ -175,8 +179,7 @@ fn host_with_cause_of(hold: Hold) -> Host {
         Hold::Lockout => host.entry().fate = Fate::Held(Hold::Lockout),
         Hold::NeverSucceeded => host.entry().before = json!({ "succeeded": false }),
         Hold::EmptyRole => host.policy.empty_roles = ["role:db".to_owned()].into(),
-        Hold::Unseen => host.notice().shown = Some([].into()),
-        Hold::Unconfirmed => host.policy.demands_consent = true,
+        Hold::Unseen | Hold::Unconfirmed => host.notice().confirmed.clear(),
     }
     host
 }
@@ -243,16 +246,15 @@ fn rollback_together_with_a_new_label_holds_at_once() {
 
 #[test]
 fn holds_begin_exactly_at_their_limits() {
-    let rows: [(Hold, Change, Fate); 10] = [
+    let rows: [(Hold, Change, Fate); 9] = [
         (Hold::TooMany, |it| drop(it.entries.pop_last()), GONE),
         (Hold::TooMany, |it| it.history.allowed = LIMIT + 1, GONE),
         (Hold::Label, |it| it.site.0 = Some([].into()), GONE),
         (Hold::Label, |it| it.site.0 = None, Fate::Held(Hold::Label)),
         (Hold::Input, Host::set_label, Fate::Held(Hold::Label)),
         (Hold::LostDeploy, |it| it.conditions.supply = Supply::File, GONE),
-        (Hold::Unseen, |it| it.notice().shown = None, GONE),
-        (Hold::Unseen, |it| it.history.notices = None, GONE),
-        (Hold::Unseen, |it| it.history.failed = [Deploy::new(2, "")].into(), ROLLED_BACK),
+        (Hold::Unconfirmed, |it| it.history.notices = None, GONE),
+        (Hold::Unconfirmed, |it| it.history.failed = [Deploy::new(2, "")].into(), ROLLED_BACK),
         (Hold::Unconfirmed, |it| it.notice().confirmed = [fingerprint(&fields())].into(), GONE),
     ];
     for (row, (hold, change, expected)) in rows.into_iter().enumerate() {
@@ -268,7 +270,27 @@ fn consent_from_before_the_last_declaration_is_void() {
     let mut host = Host::new();
     host.notice().follows = 0..=1;
     host.load();
-    assert_eq!(host.state(), (Fate::Held(Hold::Unseen), false));
+    assert_eq!(host.state(), (Fate::Held(Hold::Unconfirmed), false));
+}
+
+#[test]
+fn surprising_undo_is_held_and_the_rest_goes() {
+    let mut host = Host { entries: Entries::new(), ..Host::new() };
+    host.record_files(2);
+    host.surprising = ["file[/0]".to_owned()].into();
+    host.load();
+    assert_eq!(host.entries[&0].fate, Fate::Held(Hold::Unconfirmed));
+    assert_eq!(host.entries[&1].fate, GONE);
+}
+
+#[test]
+fn confirmed_undo_is_no_surprise() {
+    let mut host = Host { entries: Entries::new(), ..Host::new() };
+    host.record_files(1);
+    host.surprising = ["file[/0]".to_owned()].into();
+    host.notice().confirmed.insert(crate::undo::consent::fingerprint_by_name("file[/0]"));
+    host.load();
+    assert_eq!(host.state().0, GONE);
 }
 
 #[test]

@@ -256,7 +256,8 @@ impl<'a> Reader<'a> {
 
     fn gone(&mut self, rule: &mut FullRule, value: &Node) {
         match scalar::text("gone", value, self.sink).as_deref() {
-            Some("forget") | None => {}
+            None => {}
+            Some("forget") => rule.gone = Gone::Forget,
             Some("freeze") => rule.gone = Gone::Freeze,
             Some("remove") => rule.gone = Gone::Remove,
             Some(other) => {
@@ -393,7 +394,9 @@ impl<'a> Reader<'a> {
         if expect.max.is_some_and(|max| max < expect.min) {
             self.say(value.span, "`max` must not be less than `min`");
         }
-        if expect.block && !entries.iter().any(|entry| &*entry.key.text == "min") {
+        let has_min = entries.iter().any(|entry| &*entry.key.text == "min");
+        expect.may_be_empty = has_min && expect.min == 0;
+        if expect.block && !has_min {
             self.say(value.span, "`block` needs `min`, the number of exports to wait for");
         }
         rule.expect = expect;
@@ -522,7 +525,8 @@ impl<'a> Reader<'a> {
         if rule.into.is_some() && rule.set.contains_key("path") {
             self.say(rule.span, "`into` and `set.path` cannot be used together; keep one");
         }
-        if (rule.gone != Gone::Forget || has("expect") || has("wait")) && !has("rule") {
+        let keeps_state = matches!(rule.gone, Gone::Freeze | Gone::Remove);
+        if (keeps_state || has("expect") || has("wait")) && !has("rule") {
             let text = "`gone`, `expect` and `wait` need a rule with a name; add `rule: NAME`";
             self.say(rule.span, text);
         }

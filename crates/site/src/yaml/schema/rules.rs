@@ -197,8 +197,8 @@ fn rule_key(key: &str) -> Value {
                 object(&["prefer"], hosts, &["prefer"])]})
         }
         "gone" => json!({"enum": ["forget", "freeze", "remove", null],
-            "description": "what to do with a resource whose export was withdrawn; default: \
-                `forget`, which leaves the resource as it is"}),
+            "description": "what to do with a resource whose export has disappeared; by default, a \
+                site undoes it if a deploy has withdrawn the export, or if its host is removed"}),
         "expect" => {
             let one = |key: &str| match key {
                 "max_drop" => json!({"type": "string", "pattern": "^[0-9]+ *%$",

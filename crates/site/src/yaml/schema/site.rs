@@ -162,13 +162,13 @@ fn file_key(key: &str) -> Value {
             reference("values", "all parameters with their defaults, or the path of a YAML file")
         }
         "gone" => json!({"enum": ["forget", "remove", null],
-            "description": "with `remove`, hosts undo a resource that you remove from the site"}),
+            "description": "with `forget`, a resource stays when you remove it from the site"}),
         "rollback" => json!({"enum": ["keep", "undo", null],
-            "description": "with `undo`, a rollback undoes the changes of this deploy"}),
+            "description": "has no effect, because a rollback always undoes"}),
         "undocmd" => json!({"enum": ["run", "confirm", null],
-            "description": "with `confirm`, a deploy or rollback asks before an `undocmd` runs"}),
+            "description": "has no effect, because an `undocmd` always needs consent"}),
         "confirm" => {
-            reference("bool", "if true, a deploy or rollback asks before a harmful change")
+            reference("bool", "if true, a deploy also asks before a declared stop or deletion")
         }
         "puppet" => json!({"type": ["object", "null"], "additionalProperties": false,
             "properties": {"export": {"type": ["object", "null"],

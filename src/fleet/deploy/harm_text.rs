@@ -1,0 +1,114 @@
+//! Describes harmful changes for a terminal.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value as Json;
+
+use super::check::shown_command;
+use super::source::{paths, shown_path};
+use crate::colour::{Palette, Tone};
+use quorate_base::ident::{counted, shown};
+use quorate_exchange::deploy::harm::{Effect, Harms};
+use quorate_exchange::deploy::progress::grouped;
+
+/// Everything that a user confirms.
+pub(crate) fn all_lines(harms: &Harms, palette: Palette) -> String {
+    change_lines(harms, palette) + &command_lines(harms, palette) + &warnings(harms)
+}
+
+/// Why a command without consent has stopped, and how to go on.
+pub(crate) fn refusal(why: &str, harms: &Harms) -> String {
+    let code = harms.code();
+    format!("nothing was changed, because {why}; to make the changes above, pass --confirm {code}")
+}
+
+pub(crate) const NEEDS_CONSENT: &str = "a harmful change needs your consent";
+
+/// Lists the harmful changes other than `undocmd`s. Hosts with the same change share a line.
+pub(crate) fn change_lines(harms: &Harms, palette: Palette) -> String {
+    let mut rows = Vec::new();
+    let mut many: BTreeMap<String, usize> = BTreeMap::new();
+    for change in &harms.changes {
+        let details = harms.details_of(change);
+        let action = match change.effect {
+            Effect::DeclaredStop | Effect::StopsService => "stops    ",
+            Effect::DeclaredRemoval | Effect::RemovesPackage => "removes  ",
+            Effect::Deletes => "deletes   data by",
+            // The host has details only if the account is still there.
+            Effect::RestoresAccess if details.is_empty() => "restores  the removed",
+            Effect::RestoresAccess | Effect::Reopens => "restores  earlier access:",
+            Effect::RestoresSudoRule => "restores  an older sudo rule:",
+            Effect::RestoresSshSetting => "restores  an older ssh setting:",
+            Effect::RestoresRelease => "restores  an older release:",
+            Effect::RestoresOriginal => "restores  the state from before quorate:",
+            Effect::RevertsCommit => "reverts  ",
+            Effect::RestoresSecret => "restores  the replaced secret",
+            Effect::Overwrites => "replaces  what `once` has protected:",
+            Effect::EmptiesRule => "empties  ",
+            Effect::ReplacesSite => "replaces ",
+            // These are listed with their cause, in `warnings`.
+            Effect::UndoesByName => continue,
+            Effect::UndoesMany => {
+                *many.entry(change.host.to_string()).or_default() += 1;
+                continue;
+            }
+        };
+        let mut text = format!("{action} {}", shown_path(&change.subject));
+        if !details.is_empty() {
+            text += &format!(" ({})", paths(details));
+        }
+        rows.push((change.host.to_string(), text));
+    }
+    for (host, count) in many {
+        rows.push((host, format!("undoes    {} at once", counted(count, "resource"))));
+    }
+
+    let mut text = lines(rows, palette) + &advice_to_forget(harms);
+    if harms.changes.iter().any(|change| change.effect == Effect::EmptiesRule) {
+        text += "if a rule may select nothing, give it `expect: {min: 0}`\n";
+    }
+    text
+}
+
+/// Names the way to drop resources from the site without the harm of their undos.
+fn advice_to_forget(harms: &Harms) -> String {
+    let resources = BTreeSet::from_iter(harms.avoidable().into_iter().map(shown_path));
+    if resources.is_empty() {
+        return String::new();
+    }
+    // A string of JSON is also one of YAML.
+    let quoted = Vec::from_iter(resources.into_iter().map(|name| Json::from(name).to_string()));
+    format!(
+        "to leave things as they are instead, add this to site.yaml: forget: [{}]\n",
+        quoted.join(", ")
+    )
+}
+
+fn command_lines(harms: &Harms, palette: Palette) -> String {
+    let rows = harms.commands.iter().map(|it| {
+        let resource = shown(&it.resource.to_string());
+        (it.host.to_string(), format!("runs      `{}` to undo {resource}", shown_command(&it.text)))
+    });
+    lines(rows.collect(), palette)
+}
+
+fn lines(rows: Vec<(String, String)>, palette: Palette) -> String {
+    let line = |(hosts, what)| format!("{} on {hosts}\n", palette.paint(Tone::Bad, what));
+    grouped(rows).into_iter().map(line).collect()
+}
+
+/// Warns about each name that matches no host, and causes undos.
+pub(crate) fn warnings(harms: &Harms) -> String {
+    let mut undone: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    for (resource, name) in &harms.unmatched_names {
+        undone.entry(name).or_default().insert(resource);
+    }
+    let line = |(name, resources)| {
+        format!(
+            "warning: this undoes {} because `{}` matches no host; check its spelling\n",
+            paths(resources),
+            shown(name)
+        )
+    };
+    undone.into_iter().map(line).collect()
+}
