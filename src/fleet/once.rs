@@ -229,7 +229,7 @@ fn show_undos(undos: &[UndoForecast], host: &HostName, summary: &mut Summary) ->
                 changed.push(resource.clone());
                 format!("{resource} would be undone: {plan}")
             }
-            None => format!("{resource} would be left in place: {plan}"),
+            None => format!("{resource} would not be undone: {plan}"),
         };
         tell(Palette::stderr().paint(Tone::Changed, plain(&text)) + "\n");
         summary.events.push(text);

@@ -1,4 +1,4 @@
-//! Tests that a host runs only an `undocmd` that somebody has seen, or has confirmed.
+//! Tests that a host runs only an `undocmd` that somebody has confirmed.
 
 use std::fs;
 use std::process::Command;
@@ -9,8 +9,7 @@ use crate::deploy::cluster::{Cluster, put, records};
 use crate::deploy::sites::site;
 use crate::deploy::undoing::{deploy, on_h1, pair};
 
-const WARNS: &str = "gone: remove";
-const CONFIRMS: &str = "gone: remove\nundocmd: confirm";
+const CONSENT: [&str; 2] = ["--confirm", "all"];
 const DATABASE: &str = "exec: [{name: db, cmd: 'mkdir HOME/db', ifcmd: 'test ! -e HOME/db', \
                         undocmd: 'rm -r HOME/db', cwd: 'HOME', env: {B: '1', A: a} }]";
 
@@ -46,7 +45,7 @@ fn held_on_h2(cluster: &Cluster, deploy: u64) -> Option<usize> {
 #[test]
 #[ignore = "needs etcd"]
 fn outdated_copy_needs_consent_for_exactly_its_commands() {
-    let cluster = with_rows(CONFIRMS, DATABASE);
+    let cluster = with_rows("", DATABASE);
     let refused = deploy(&cluster, "", "", &["--on", "h1"]).exits(1);
     let for_h1 = advised_flag(&refused.says("/h1/db` to undo exec[db] on h1\n"));
     let answer = cluster.deploy(&[&for_h1, "--json"]).exits(1).says("other commands").json();
@@ -67,8 +66,8 @@ fn deploy_asks_at_a_terminal() {
     if Command::new("script").arg("--version").output().is_err() {
         return support::skip("a test on a terminal needs `script`");
     }
-    let cluster = with_rows(WARNS, DATABASE);
-    site(&cluster, CONFIRMS);
+    let cluster = with_rows("", DATABASE);
+    site(&cluster, "");
     for (answer, code, stays) in [("", 1, true), ("y", 0, false)] {
         let line = r#"echo $ANSWER | script -qec '"$AGENT" deploy --prefix "$STATE" .' /dev/null"#;
         let mut command = Command::new("sh");
@@ -85,21 +84,21 @@ fn deploy_asks_at_a_terminal() {
 #[test]
 #[ignore = "needs etcd"]
 fn host_that_was_off_holds_an_undocmd_that_nobody_saw() {
-    let mut cluster = with_rows(WARNS, DATABASE);
-    // What was shown for an earlier database does not count.
-    deploy(&cluster, WARNS, "", &[]).exits(0);
-    deploy(&cluster, WARNS, DATABASE, &[]).exits(0);
+    let mut cluster = with_rows("", DATABASE);
+    // What was confirmed for an earlier database does not count.
+    deploy(&cluster, "", "", &CONSENT).exits(0);
+    deploy(&cluster, "", DATABASE, &[]).exits(0);
     write_rows(&cluster);
     cluster.stop("h2");
     let renamed = DATABASE.replace("name: db", "name: shop");
-    deploy(&cluster, WARNS, &renamed, &[]).exits(0);
-    deploy(&cluster, WARNS, &renamed.replace("mkdir", "mkdir -p"), &[]).exits(0);
+    deploy(&cluster, "", &renamed, &[]).exits(0);
+    deploy(&cluster, "", &renamed.replace("mkdir", "mkdir -p"), &[]).exits(0);
 
     cluster.start(&["h2"]);
     assert_eq!(held_on_h2(&cluster, 5), Some(1));
     assert_eq!(have_rows(&cluster), [true, true]);
     cluster.all_converge();
-    on_h1(&cluster, &["undo", "--on", "h2"]).says("has shown its `undocmd`");
+    on_h1(&cluster, &["undo", "--on", "h2"]).says("it needs your consent");
     on_h1(&cluster, &["undo", "--on", "h2", "--apply"]).exits(0);
     assert_eq!(held_on_h2(&cluster, 5), None);
     assert_eq!(have_rows(&cluster), [true, false]);
@@ -107,12 +106,12 @@ fn host_that_was_off_holds_an_undocmd_that_nobody_saw() {
 
 #[test]
 #[ignore = "needs etcd"]
-fn host_that_was_off_runs_an_undocmd_that_was_shown() {
-    let mut cluster = with_rows(WARNS, DATABASE);
+fn host_that_was_off_runs_a_confirmed_undocmd() {
+    let mut cluster = with_rows("", DATABASE);
     cluster.stop("h2");
-    deploy(&cluster, WARNS, &DATABASE.replace("name: db", "name: shop"), &[]).exits(0);
-    deploy(&cluster, WARNS, "", &[]).exits(0).says("write `confirm: true`");
-    deploy(&cluster, WARNS, "noop: [{name: later}]", &[]).exits(0);
+    deploy(&cluster, "", &DATABASE.replace("name: db", "name: shop"), &[]).exits(0);
+    deploy(&cluster, "", "", &CONSENT).exits(0);
+    deploy(&cluster, "", "noop: [{name: later}]", &[]).exits(0);
 
     cluster.start(&["h2"]);
     assert_eq!(held_on_h2(&cluster, 4), None);
@@ -121,21 +120,19 @@ fn host_that_was_off_runs_an_undocmd_that_was_shown() {
 
 #[test]
 #[ignore = "needs etcd"]
-fn older_deployer_is_held_only_if_the_site_demands_consent() {
-    for (keys, held) in [(WARNS, None), (CONFIRMS, Some(1))] {
-        let cluster = with_rows(keys, DATABASE);
-        let older = records(2, &[("site.yaml", "language: 2\ngraph: site\n")]);
-        cluster.with_store(|store| async move { put(&store, older).await });
-        assert_eq!(held_on_h2(&cluster, 2), held);
-        assert_eq!(have_rows(&cluster)[1], held.is_some());
-    }
+fn undocmd_of_an_older_deployer_is_held() {
+    let cluster = with_rows("", DATABASE);
+    let older = records(2, &[("site.yaml", "language: 2\ngraph: site\n")]);
+    cluster.with_store(|store| async move { put(&store, older).await });
+    assert_eq!(held_on_h2(&cluster, 2), Some(1));
+    assert_eq!(have_rows(&cluster), [true, true]);
 }
 
 #[test]
 #[ignore = "needs etcd"]
-fn deploy_stops_only_if_an_unmatched_name_causes_the_undo() {
+fn deploy_names_the_unmatched_name_that_causes_an_undo() {
     let on = |hosts: &str| DATABASE.replace("{name", &format!("{{hosts: {hosts}, name"));
-    let groups = |text: &str| format!("{WARNS}\ngroups: {{{text}}}");
+    let groups = |text: &str| format!("groups: {{{text}}}");
     let cluster = with_rows(&groups("db: [h1, h2, planned]"), &on("{groups: db}"));
     for (members, hosts, name) in [
         ("db: [h1, h22], web: [w1]", "{groups: db}", "`h22`"),
@@ -146,15 +143,17 @@ fn deploy_stops_only_if_an_unmatched_name_causes_the_undo() {
         let said = deploy(&cluster, &groups(members), &on(hosts), &[]).exits(1);
         said.says(&format!("{name} matches no host"));
     }
-    deploy(&cluster, &groups("db: [h1, planned], web: [w1]"), &on("{groups: db}"), &[]).exits(0);
+    let members = groups("db: [h1, planned], web: [w1]");
+    let said = deploy(&cluster, &members, &on("{groups: db}"), &CONSENT).exits(0);
+    assert!(!said.all().contains("check its spelling"), "{said:?}");
     assert_eq!(have_rows(&cluster), [true, false]);
 }
 
 #[test]
 #[ignore = "needs etcd"]
 fn named_rollback_has_a_plan_and_happens_once() {
-    let cluster = with_rows(CONFIRMS, DATABASE);
-    deploy(&cluster, CONFIRMS, &format!("{DATABASE}, noop: [{{name: bad}}]"), &[]).exits(0);
+    let cluster = with_rows("", DATABASE);
+    deploy(&cluster, "", &format!("{DATABASE}, noop: [{{name: bad}}]"), &[]).exits(0);
     cluster.ask(&["rollback", "--from", "1"]).exits(1).says("the newest deploy is 2");
     cluster.ask(&["rollback", "--from", "2"]).exits(0).says("deploy 2  rolled back");
 
@@ -174,7 +173,7 @@ fn named_rollback_has_a_plan_and_happens_once() {
 fn rollback_over_several_deploys_holds_what_it_did_not_show() {
     let cluster = pair();
     for resources in ["", DATABASE, ""] {
-        deploy(&cluster, "rollback: undo", resources, &[]).exits(0);
+        deploy(&cluster, "gone: forget", resources, &[]).exits(0);
     }
     write_rows(&cluster);
     cluster.ask(&["rollback", "1"]).exits(6).says("undos are held");
@@ -186,7 +185,7 @@ fn rollback_over_several_deploys_holds_what_it_did_not_show() {
 fn failed_step_undoes_its_new_command_without_consent() {
     let cluster = pair();
     let failing = DATABASE.replace("}]", "}, {name: 'false'}]");
-    deploy(&cluster, CONFIRMS, &failing, &["--steps", "1,all"]).exits(6).says("undone: exec[db]");
+    deploy(&cluster, "", &failing, &["--steps", "1,all"]).exits(6).says("undone: exec[db]");
     assert!(!cluster.path("h1", "db").exists());
 }
 
@@ -196,10 +195,10 @@ fn undocmd_with_an_output_is_confirmed_without_its_value() {
     let cluster = pair();
     let database = DATABASE.replace("rm -r", "env PW={{ outputs.pw }} rm -r");
     let resources = format!("{database}, output: [{{name: pw, value: hunter2}}]");
-    deploy(&cluster, CONFIRMS, &resources, &[]).exits(0);
+    deploy(&cluster, "", &resources, &[]).exits(0);
     write_rows(&cluster);
 
-    let refused = deploy(&cluster, CONFIRMS, "", &[]).exits(1);
+    let refused = deploy(&cluster, "", "", &[]).exits(1);
     assert!(!refused.all().contains("hunter2"));
     cluster.deploy(&[&advised_flag(&refused)]).exits(0);
     assert_eq!(have_rows(&cluster), [false, false]);
@@ -211,8 +210,7 @@ fn plan_says_what_stops_in_plain_words() {
     let mut cluster = pair();
     cluster.stop("h2");
     let old = "svc: [{name: postgresql, state: running}]";
-    deploy(&cluster, WARNS, old, &["--on", "h2"]).exits(0);
-    let plan =
-        deploy(&cluster, WARNS, "svc: [{name: exim, state: stopped}]", &["--dry-run"]).exits(0);
+    deploy(&cluster, "", old, &["--on", "h2"]).exits(0);
+    let plan = deploy(&cluster, "", "svc: [{name: exim, state: stopped}]", &["--dry-run"]).exits(0);
     plan.says("will be undone; stops postgresql, unless it ran before").says("  stops exim\n");
 }

@@ -9,7 +9,7 @@ use std::fs;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::path::PathBuf;
 
-use support::{Said, StatusExt, quorate, wait_for};
+use support::{Said, StatusExt, wait_for};
 
 use crate::deploy::cluster::Cluster;
 use crate::deploy::losing::Etcd;
@@ -55,9 +55,7 @@ struct History {
     seed: u64,
     draws: u64,
     steps: Vec<String>,
-    /// The keys for undoing, as `quorate new` writes them.
-    keys: String,
-    /// Every version of the site. `None` is from before the database and the keys.
+    /// Every version of the site. `None` is from before the database.
     copies: Vec<Option<Database>>,
     /// The deploys since the last restore that were not rolled back.
     active: Vec<u64>,
@@ -78,10 +76,6 @@ impl History {
     fn start(seed: u64) -> History {
         let cluster = Cluster::of(&["h1", "h2"]);
         let first = &cluster.hosts[0];
-        let model = first.folder().join("model");
-        quorate(&["new", model.to_str().expect("text")]).exits(0);
-        let model = fs::read_to_string(model.join("site.yaml")).expect("a site");
-        let is_key = |line: &&str| line.starts_with("gone:") || line.starts_with("confirm:");
 
         let mut history = History {
             store: Etcd::start(first.folder(), first.client),
@@ -89,7 +83,6 @@ impl History {
             seed,
             draws: 0,
             steps: Vec::new(),
-            keys: model.split_inclusive('\n').filter(is_key).collect(),
             copies: Vec::new(),
             active: Vec::new(),
             highest: 0,
@@ -109,7 +102,7 @@ impl History {
     /// Shows that the rows are at risk, so that a history can fail: only the missing consent keeps
     /// a site without the database from deleting them.
     fn drop_database(&mut self) {
-        site(&self.cluster, &self.keys);
+        site(&self.cluster, "");
         let refusal = self.cluster.ask(&["site", "--json"]).json();
         let code = refusal["allow_undocmd"].as_str().expect("the deploy asks for consent");
         self.judge();
@@ -162,7 +155,7 @@ impl History {
 
     fn deploy(&mut self, database: Option<Database>) {
         self.steps.push(format!("deploy {database:?}"));
-        let text = database.map(|it| self.keys.clone() + &it.resources()).unwrap_or_default();
+        let text = database.map(Database::resources).unwrap_or_default();
         site(&self.cluster, &format!("# {}\n{text}", self.steps.len()));
         if let Some(id) = self.submit(&["site"]) {
             self.steps.push(format!("  stored as {id}"));

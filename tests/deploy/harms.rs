@@ -11,8 +11,6 @@ use crate::deploy::consent::advised_flag;
 use crate::deploy::sites::site;
 use crate::deploy::undoing::{deploy, on_h1, pair};
 
-const WARNS: &str = "gone: remove";
-const CONFIRMS: &str = "gone: remove\nconfirm: true";
 const FILE: &str = "file: [{name: 'HOME/f', content: x}]";
 
 /// h2 is offline, so its services, packages and users never touch this machine.
@@ -36,16 +34,29 @@ fn stop_and_removal_ask_only_with_confirm() {
                   pkg: [{name: shop, state: installed, hosts: [h2]}]";
     let list = "stops     svc[shop] on h2\nremoves   pkg[shop] on h2\n";
     let retired = server.replace("running", "stopped").replace("installed", "uninstalled");
-    deploy(&cluster, "", &retired, &[]).exits(0).says(list).says("write `confirm: true`");
+    deploy(&cluster, "", &retired, &[]).exits(0).says(list);
     let unrelated = deploy(&cluster, "", &format!("{retired}, {FILE}"), &[]).exits(0);
     assert!(!unrelated.all().contains("stops"), "{unrelated:?}");
 
-    deploy(&cluster, CONFIRMS, server, &[]).exits(0);
+    deploy(&cluster, "confirm: true", server, &["--confirm", "all"]).exits(0);
+    deploy(&cluster, "", &retired, &[]).exits(1).says(list);
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn undo_that_stops_or_uninstalls_needs_consent() {
+    let cluster = with_offline_h2();
+    let server = "svc: [{name: shop, state: running, hosts: [h2]}], \
+                  pkg: [{name: shop, state: installed, hosts: [h2]}]";
+    let list = "stops     svc[shop] on h2\nremoves   pkg[shop] on h2\n";
+    deploy(&cluster, "", "", &[]).exits(0);
+    deploy(&cluster, "", server, &[]).exits(0);
+
     cluster.ask(&["rollback", "--yes"]).exits(1).says(list).says("--yes does not confirm");
-    let refused = deploy(&cluster, WARNS, "", &["--json"]).exits(1).says("removes `confirm: true`");
+    let refused = deploy(&cluster, "", FILE, &["--json"]).exits(1);
     assert_eq!(refused.json()["harms"][0]["effect"], "stops-service");
     let plan = cluster.deploy(&["--dry-run", "--steps", "1,all"]).exits(0).says(list);
-    assert_eq!(cluster.stored()[0], [1, 2, 3]);
+    assert_eq!(cluster.stored()[0], [1, 2]);
     cluster.deploy(&[&advised_flag(&plan), "--steps", "1,all"]).exits(0);
 }
 
@@ -55,11 +66,12 @@ fn removed_user_returns_only_with_consent() {
     let cluster = with_offline_h2();
     let bob = "user: [{name: bob, state: exists, hosts: [h2]}]";
     for resources in [bob, "", FILE] {
-        deploy(&cluster, CONFIRMS, resources, &[]).exits(0);
+        deploy(&cluster, "", resources, &[]).exits(0);
     }
 
     let line = "restores  the removed user[bob] on h2\n";
-    deploy(&cluster, CONFIRMS, bob, &[]).exits(1).says(line);
+    deploy(&cluster, "", bob, &["--dry-run"]).exits(0).says(line);
+    deploy(&cluster, "confirm: true", bob, &[]).exits(1).says(line);
     let refused = cluster.ask(&["rollback", "1"]).exits(1).says(line);
     cluster.ask(&["rollback", "1", &advised_flag(&refused)]).exits(0);
 }
@@ -68,36 +80,25 @@ fn removed_user_returns_only_with_consent() {
 #[ignore = "needs etcd"]
 fn state_from_before_returns_only_with_consent() {
     let cluster = pair();
-    deploy(&cluster, CONFIRMS, "", &[]).exits(0);
+    deploy(&cluster, "", "", &[]).exits(0);
     let path = cluster.path("h2", "f");
     fs::write(&path, "open").unwrap();
     fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
-    deploy(&cluster, CONFIRMS, &FILE.replace('x', "x, mode: '0640'"), &[]).exits(0);
+    deploy(&cluster, "", &FILE.replace('x', "x, mode: '0640'"), &[]).exits(0);
 
     // h1 has no past, so only h2 is named.
     let name = format!("file[{}]", path.display());
-    let refused = deploy(&cluster, CONFIRMS, FILE, &[]).exits(1);
+    let refused = deploy(&cluster, "", FILE, &[]).exits(1);
     refused.says(&format!("from before quorate: {name} (its old mode 0600) on h2\n"));
-    let refused = deploy(&cluster, CONFIRMS, "", &[]).exits(1).says("its old content");
+    let refused = deploy(&cluster, "", "", &[]).exits(1).says("its old content");
     let advice = refused.all().split_once("add this to site.yaml: ").expect("advice").1.to_owned();
     let forget = advice.lines().next().expect("a line");
 
     // The advice works for a removed field, and for the whole resource.
-    deploy(&cluster, &format!("{CONFIRMS}\n{forget}"), FILE, &[]).exits(0);
+    deploy(&cluster, forget, FILE, &[]).exits(0);
     assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o640);
-    deploy(&cluster, &format!("{CONFIRMS}\n{forget}"), "", &[]).exits(0);
+    deploy(&cluster, forget, "", &[]).exits(0);
     assert_eq!([cluster.file("h1", "f"), cluster.file("h2", "f")], [None, Some("x".into())]);
-}
-
-#[test]
-#[ignore = "needs etcd"]
-fn state_from_before_only_warns_without_confirm() {
-    let cluster = pair();
-    deploy(&cluster, WARNS, "", &[]).exits(0);
-    fs::write(cluster.path("h2", "f"), "open").unwrap();
-    deploy(&cluster, WARNS, FILE, &[]).exits(0);
-    deploy(&cluster, WARNS, "", &[]).exits(0).says("(its old content) on h2\n");
-    assert_eq!(cluster.file("h2", "f").unwrap(), "open");
 }
 
 #[test]
@@ -107,7 +108,7 @@ fn collected_stop_needs_consent() {
     let rule =
         "{rule: r, kind: svc, hosts: [h2], where: {host: h1}, allow: [power, unauthenticated]}";
     let export = "svc: [{name: '@@shop', state: stopped, hosts: [h1]}]";
-    let said = deploy(&cluster, &format!("{CONFIRMS}\ncollect: [{rule}]"), export, &[]);
+    let said = deploy(&cluster, &format!("confirm: true\ncollect: [{rule}]"), export, &[]);
     said.exits(1).says("stops     svc[shop] on h2\n");
 }
 
@@ -119,7 +120,7 @@ fn deployed_commit_is_reverted_only_with_consent() {
     }
     let cluster = pair();
     let commit = |subject: &str, command: &str| {
-        site(&cluster, &format!("confirm: true\nresources: {{exec: [{{name: '{command}'}}]}}\n"));
+        site(&cluster, &format!("resources: {{exec: [{{name: '{command}'}}]}}\n"));
         git(&cluster, &["init"]);
         git(&cluster, &["add", "."]);
         git(&cluster, &["commit", "-m", subject]);
@@ -132,7 +133,8 @@ fn deployed_commit_is_reverted_only_with_consent() {
 
     commit("Broken", "false");
     cluster.deploy(&["--steps", "1,all"]).exits(6).says("deploy 3  rolled back");
-    cluster.ask(&["rollback"]).exits(1).says("\"Second\" on h2\n");
+    let plan = cluster.ask(&["rollback", "--dry-run"]).exits(0);
+    assert!(!plan.all().contains("--confirm"), "{plan:?}");
     git(&cluster, &["checkout", "HEAD~2"]);
     cluster.deploy(&["--on", "h1"]).exits(0);
     let refused = cluster.deploy(&[]).exits(1).says("\"Second\" on h2\n").says("`git pull`");
@@ -148,12 +150,12 @@ fn deployed_commit_is_reverted_only_with_consent() {
 fn new_selector_without_a_host_undoes_nothing_unasked() {
     let cluster = pair();
     on_h1(&cluster, &["host", "label", "h1", "role=proxy"]).exits(0);
-    let keys = "gone: remove\ngroups: {web: [h1], db: [h2], later: [mail1]}";
+    let keys = "groups: {web: [h1], db: [h2], later: [mail1]}";
     let on = |hosts: &str| FILE.replace("{name", &format!("{{hosts: {hosts}, name"));
     deploy(&cluster, keys, &on("[h1]"), &[]).exits(0).says("`mail1` matches no host; see");
 
     for (hosts, warning) in [
-        ("[hl]", "site.yaml:5: `hl` matches no host; did you mean `h1`?"),
+        ("[hl]", "site.yaml:4: `hl` matches no host; did you mean `h1`?"),
         ("[wbe]", "write `hosts: {groups: web}`"),
         ("{labels: {role: porxy}}", "did you mean `{labels: {role: proxy}}`?"),
         ("{groups: [web, db]}", "because `{groups: [web, db]}` matches no host"),
@@ -168,15 +170,15 @@ fn new_selector_without_a_host_undoes_nothing_unasked() {
 
 #[test]
 #[ignore = "needs etcd"]
-fn site_with_another_name_announces_held_undos() {
+fn site_replaces_another_only_with_consent() {
     let cluster = pair();
-    deploy(&cluster, WARNS, FILE, &[]).exits(0);
-    cluster.write("site.yaml", "language: 3\ngraph: other\ngone: remove\n");
-    cluster.deploy(&["--dry-run"]).says("its undo will be held, because `graph` has another name");
-
-    let said = cluster.deploy(&[]).exits(6).says("holds     on h1: the undo of file[");
-    assert!(!said.all().contains("undoes"), "{said:?}");
+    deploy(&cluster, "", FILE, &[]).exits(0);
+    cluster.write("site.yaml", "language: 3\ngraph: other\n");
+    let refused = cluster.deploy(&[]).exits(1).says("replaces  the site `site`");
     cluster.all_have("f", "x");
+
+    cluster.deploy(&[&advised_flag(&refused)]).exits(0).says("undoes    file[");
+    assert_eq!(cluster.file("h2", "f"), None);
 }
 
 #[test]
@@ -186,10 +188,10 @@ fn hosts_correct_the_guess_and_keep_its_code_valid() {
     std::fs::create_dir_all(cluster.path("h2", "db")).unwrap();
     let database = "exec: [{name: db, cmd: 'mkdir HOME/db', creates: 'HOME/db', \
                     undocmd: 'rm -r HOME/db'}]";
-    deploy(&cluster, CONFIRMS, database, &[]).exits(0);
+    deploy(&cluster, "", database, &[]).exits(0);
 
     cluster.stop("h2");
-    let guess = deploy(&cluster, CONFIRMS, "", &[]).exits(1).says("to undo exec[db] on h2\n");
+    let guess = deploy(&cluster, "", "", &[]).exits(1).says("to undo exec[db] on h2\n");
     let guess = guess.says("on h2: what is undone there is a guess from the site: it is offline");
 
     cluster.start(&["h2"]);
@@ -207,10 +209,10 @@ fn only_a_rollback_reopens_a_file_and_asks_first() {
     let cluster = pair();
     let file = cluster.path("h1", "f");
     let mode = || file.metadata().unwrap().permissions().mode() & 0o777;
-    deploy(&cluster, CONFIRMS, FILE, &[]).exits(0);
+    deploy(&cluster, "", FILE, &[]).exits(0);
     std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o644)).unwrap();
-    deploy(&cluster, CONFIRMS, &FILE.replace("x}", "y, mode: '0600'}"), &[]).exits(0);
-    deploy(&cluster, CONFIRMS, &FILE.replace("x}", "z}"), &[]).exits(0).says("it stays private");
+    deploy(&cluster, "", &FILE.replace("x}", "y, mode: '0600'}"), &[]).exits(0);
+    deploy(&cluster, "", &FILE.replace("x}", "z}"), &[]).exits(0).says("it stays private");
     assert_eq!(mode(), 0o600);
 
     let refused = cluster.ask(&["rollback", "1"]).exits(1).says("restores  earlier access: file[");
@@ -230,7 +232,7 @@ fn set_mode(cluster: &Cluster, host: &str, name: &str, mode: u32) {
 /// Two hosts, of which only h1 has had the file `f` before.
 fn with_past(text: &str) -> Cluster {
     let cluster = pair();
-    deploy(&cluster, CONFIRMS, "", &[]).exits(0);
+    deploy(&cluster, "", "", &[]).exits(0);
     fs::write(cluster.path("h1", "f"), text).expect("a file");
     set_mode(&cluster, "h1", "f", 0o644);
     cluster
@@ -241,7 +243,7 @@ fn with_past(text: &str) -> Cluster {
 fn deploy_in_a_pause_comes_before_the_repairs() {
     let cluster = with_past("old");
     let both = "file: [{name: 'HOME/f', content: x}, {name: 'HOME/g', content: x}]";
-    deploy(&cluster, CONFIRMS, both, &[]).exits(0);
+    deploy(&cluster, "", both, &[]).exits(0);
 
     on_h1(&cluster, &["pause", "1h"]).exits(0);
     for name in ["f", "g"] {
@@ -252,8 +254,7 @@ fn deploy_in_a_pause_comes_before_the_repairs() {
         let differs = |name| format!("file[{}]", cluster.path("h1", name).display());
         ["f", "g"].iter().all(|name| status.is(&differs(name), State::WouldChange)).then_some(())
     });
-    deploy(&cluster, CONFIRMS, &FILE.replace("/f", "/g"), &["--wait", "2"])
-        .says("deploy 3  stored");
+    deploy(&cluster, "", &FILE.replace("/f", "/g"), &["--wait", "2"]).says("deploy 3  stored");
 
     on_h1(&cluster, &["resume"]).exits(0);
     cluster.all_converge();
@@ -265,16 +266,16 @@ fn deploy_in_a_pause_comes_before_the_repairs() {
 #[ignore = "needs etcd"]
 fn rollback_returns_a_file_as_private_as_it_was() {
     let cluster = with_past("old");
-    deploy(&cluster, CONFIRMS, &FILE.replace("x}", "x, mode: '0600'}"), &[]).exits(0);
-    deploy(&cluster, CONFIRMS, FILE, &[]).exits(0);
-    deploy(&cluster, CONFIRMS, "", &["--confirm", "all"]).exits(0);
+    deploy(&cluster, "", &FILE.replace("x}", "x, mode: '0600'}"), &[]).exits(0);
+    deploy(&cluster, "", FILE, &[]).exits(0);
+    deploy(&cluster, "", "", &["--confirm", "all"]).exits(0);
     assert_eq!(mode_of(&cluster, "h1", "f"), 0o644);
 
     cluster.ask(&["rollback"]).exits(0);
     cluster.all_have("f", "x");
     assert_eq!(["h1", "h2"].map(|host| mode_of(&cluster, host, "f")), [0o600; 2]);
 
-    deploy(&cluster, CONFIRMS, "", &["--confirm", "all", "--again"]).exits(0);
+    deploy(&cluster, "", "", &["--confirm", "all", "--again"]).exits(0);
     assert_eq!((mode_of(&cluster, "h1", "f"), cluster.file("h2", "f")), (0o644, None));
 }
 
@@ -285,7 +286,7 @@ fn rollback_asks_if_a_private_mode_cannot_return() {
     let setting = "setting: [{name: password, file: 'HOME/f', value: x}]";
     let private = format!("file: [{{name: 'HOME/f', state: exists, mode: '0600'}}], {setting}");
     for resources in [&*private, setting, ""] {
-        deploy(&cluster, CONFIRMS, resources, &["--confirm", "all"]).exits(0);
+        deploy(&cluster, "", resources, &["--confirm", "all"]).exits(0);
     }
     cluster.ask(&["rollback"]).exits(1).says("/h1/f is no longer private");
 }
@@ -302,12 +303,12 @@ fn staying_mode_is_named_once_and_for_its_own_path() {
              {{name: 'HOME/d/e', content: {content}}}, {{name: 'HOME/f', {mode}state: exists}}]"
         )
     };
-    deploy(&cluster, CONFIRMS, &files("mode: '2755', ", "x"), &[]).exits(0);
-    let said = deploy(&cluster, CONFIRMS, &files("", "x"), &["--confirm", "all"]).exits(0);
+    deploy(&cluster, "", &files("mode: '2755', ", "x"), &[]).exits(0);
+    let said = deploy(&cluster, "", &files("", "x"), &["--confirm", "all"]).exits(0);
     said.says("/h1/d/]: its mode stays 2755, because");
 
     let with_undo = files("", "y").replace("HOME/f", "HOME/g");
-    let later = deploy(&cluster, CONFIRMS, &with_undo, &[]).exits(0);
+    let later = deploy(&cluster, "", &with_undo, &[]).exits(0);
     assert!(!later.all().contains("stays"), "{later:?}");
 }
 
@@ -321,12 +322,12 @@ fn older_release_is_named_and_forget_avoids_it() {
     let link = cluster.path("h1", "current");
     std::os::unix::fs::symlink("v1", &link).unwrap();
     let current = "file: [{name: 'HOME/current', symlink: true, source: v2}]";
-    deploy(&cluster, CONFIRMS, current, &[]).exits(0);
+    deploy(&cluster, "", current, &[]).exits(0);
 
-    let refused = deploy(&cluster, CONFIRMS, "", &[]).exits(1).says("(it points to v1 again)");
+    let refused = deploy(&cluster, "", "", &[]).exits(1).says("(it points to v1 again)");
     let advice = refused.all().split_once("add this to site.yaml: ").expect("advice").1.to_owned();
     let forget = advice.lines().next().expect("a line");
-    deploy(&cluster, &format!("{CONFIRMS}\n{forget}"), "", &[]).exits(0);
+    deploy(&cluster, forget, "", &[]).exits(0);
     assert_eq!(fs::read_link(link).unwrap().to_str(), Some("v2"));
 }
 
@@ -335,20 +336,25 @@ fn older_release_is_named_and_forget_avoids_it() {
 fn setting_takes_over_from_a_line_without_consent() {
     let cluster = with_past("port=1\n");
     let line = "line: [{name: l, file: 'HOME/f', regexp: '^port', content: port=2}]";
-    deploy(&cluster, CONFIRMS, line, &[]).exits(0);
+    deploy(&cluster, "", line, &[]).exits(0);
 
     let setting = |key: &str| format!("setting: [{{name: {key}, file: 'HOME/f', value: 2}}]");
-    deploy(&cluster, CONFIRMS, &setting("other"), &[]).exits(1).says("its old lines");
-    deploy(&cluster, CONFIRMS, &setting("port"), &[]).exits(0);
+    deploy(&cluster, "", &setting("other"), &[]).exits(1).says("its old lines");
+    deploy(&cluster, "", &setting("port"), &[]).exits(0);
     assert_eq!(cluster.file("h1", "f").unwrap(), "port=2\n");
 }
 
 #[test]
 #[ignore = "needs etcd"]
-fn loss_of_once_gets_a_warning() {
+fn what_once_has_protected_is_replaced_only_with_consent() {
     let cluster = pair();
-    deploy(&cluster, CONFIRMS, &FILE.replace("x}", "x, once: true}"), &[]).exits(0);
-    deploy(&cluster, CONFIRMS, FILE, &[]).exits(0).says("/h1/f] loses `once`");
+    deploy(&cluster, "", &FILE.replace("x}", "x, once: true}"), &[]).exits(0);
+    fs::write(cluster.path("h1", "f"), "by the application").unwrap();
+
+    let refused = deploy(&cluster, "", FILE, &[]).exits(1).says("what `once` has protected");
+    assert_eq!(cluster.file("h1", "f").unwrap(), "by the application");
+    cluster.deploy(&[&advised_flag(&refused)]).exits(0);
+    cluster.all_have("f", "x");
 }
 
 const KEY: &str =
@@ -367,8 +373,8 @@ fn own_key(more: &str) -> String {
 #[ignore = "needs etcd"]
 fn old_key_loses_its_options_only_with_consent() {
     let cluster = with_past(&format!("{KEY}\n"));
-    deploy(&cluster, CONFIRMS, &own_key(", options: [restrict]"), &[]).exits(0);
-    let refused = deploy(&cluster, CONFIRMS, &own_key(""), &[]).exits(1);
+    deploy(&cluster, "", &own_key(", options: [restrict]"), &[]).exits(0);
+    let refused = deploy(&cluster, "", &own_key(""), &[]).exits(1);
     let refused = refused.says("[k] (the key works without options again) on h1\n");
     assert!(!refused.all().contains("forget"), "{refused:?}");
 }
@@ -380,10 +386,10 @@ fn hold_is_announced_beside_an_unrelated_change() {
         return;
     }
     let cluster = with_past("");
-    deploy(&cluster, CONFIRMS, &own_key(""), &[]).exits(0);
-    let plan = deploy(&cluster, CONFIRMS, &FILE.replace("/f", "/g"), &["--dry-run"]);
+    deploy(&cluster, "", &own_key(""), &[]).exits(0);
+    let plan = deploy(&cluster, "", &FILE.replace("/f", "/g"), &["--dry-run"]);
     plan.says("its undo will be held, because it would lock out root");
 
-    let plan = deploy(&cluster, CONFIRMS, "exec: [{name: 'true'}]", &["--dry-run"]);
+    let plan = deploy(&cluster, "", "exec: [{name: 'true'}]", &["--dry-run"]);
     plan.says("will be held, unless this deploy gives another way to log in");
 }

@@ -10,7 +10,7 @@ use proptest::prelude::*;
 use proptest::test_runner::{RngAlgorithm, TestRng};
 use support::{StatusExt, tree};
 
-use crate::deploy::cluster::Cluster;
+use crate::deploy::cluster::{Cluster, put, records};
 use crate::deploy::undoing::{on_h1, pair};
 
 const HISTORIES: usize = 12;
@@ -93,7 +93,7 @@ impl World {
             (0..HISTORIES).flat_map(|history| FILES.map(|file| format!("{history}/{file}")));
         let all: Vec<_> =
             paths.flat_map(|path| self.resources(&self.roots[0].join(path))).collect();
-        let mut text = "language: 2\ngraph: g\ngone: remove\nresources:\n".to_owned();
+        let mut text = "language: 2\ngraph: g\nresources:\n".to_owned();
         for kind in ["file", "line", "setting"] {
             text += &format!("  {kind}:\n");
             text.extend(
@@ -105,7 +105,7 @@ impl World {
 
     /// Stores the site, and returns the number of its deploy.
     fn deploy(&self) -> Option<u64> {
-        let flags = ["--on", "h2", "--allow-undo", "999", "--wait", "0", "--json"];
+        let flags = ["--on", "h2", "--confirm", "all", "--wait", "0", "--json"];
         self.cluster.deploy(&flags).json()["deploy"].as_u64()
     }
 
@@ -136,7 +136,9 @@ impl World {
         }
         if self.one_in(3) {
             deploy =
-                self.cluster.ask(&["rollback", "--wait", "0", "--json"]).json()["deploy"].as_u64();
+                self.cluster.ask(&["rollback", "--confirm", "all", "--wait", "0", "--json"]).json()
+                    ["deploy"]
+                    .as_u64();
         }
         if is_killed {
             self.cluster.start(&["h2"]);
@@ -169,9 +171,11 @@ fn any_history_ends_in_its_start_state() {
         World { random: TestRng::from_seed(RngAlgorithm::ChaCha, &bytes), cluster, roots };
     (0..HISTORIES).for_each(|history| world.start_state(history));
     (0..support::scaled(7, 14)).for_each(|round| world.round(round));
-    // Another name of the graph makes the host hold all undos.
-    world.cluster.write("site.yaml", "graph: other\n");
-    let deploy = world.deploy();
+    // The host holds all undos for a deploy of another site that nobody has confirmed.
+    let id = world.cluster.stored()[0].last().unwrap() + 1;
+    let other = records(id, &[("site.yaml", "graph: other\n")]);
+    world.cluster.with_store(|store| async move { put(&store, other).await });
+    let deploy = Some(id);
     world.converge(deploy);
     let held = on_h1(&world.cluster, &["undo", "--on", "h2"]).exits(0).out;
     let whole = (0..HISTORIES).map(|history| format!("/h2/{history}/sub/file"));

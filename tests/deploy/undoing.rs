@@ -5,6 +5,7 @@ use std::fs;
 use support::{Said, StatusExt, quorate, tree, wait_for};
 
 use crate::deploy::cluster::Cluster;
+use crate::deploy::consent::advised_flag;
 use crate::deploy::sites::site;
 
 pub(crate) fn pair() -> Cluster {
@@ -35,8 +36,8 @@ fn rollback_undoes_only_what_its_deploy_has_done() {
     let base = "{name: 'HOME/base', content: x}, {name: 'HOME/d/', source: d/, recurse: true}";
     cluster.write("d/good", "x");
     let left = "{name: 'HOME/left', content: x}, {name: 'HOME/f', content: \"a = 1\\nb\\nc\\n\"}";
-    deploy(&cluster, "rollback: undo", &format!("file: [{base}, {left}]"), &[]).exits(0);
-    deploy(&cluster, "rollback: undo", &format!("file: [{base}]"), &[]).exits(0);
+    deploy(&cluster, "gone: forget", &format!("file: [{base}, {left}]"), &[]).exits(0);
+    deploy(&cluster, "gone: forget", &format!("file: [{base}]"), &[]).exits(0);
     let before = tree(&cluster.path("", ""));
     cluster.write("d/bad", "x");
     let resources = format!(
@@ -46,30 +47,18 @@ fn rollback_undoes_only_what_its_deploy_has_done() {
          setting: [{{name: a, file: 'HOME/f', state: absent}}]",
         base.replace("content: x", "content: y, mode: '0600'")
     );
-    deploy(&cluster, "rollback: undo", &resources, &[]).exits(0);
+    deploy(&cluster, "gone: forget", &resources, &[]).exits(0);
     cluster.all_have("f", "c\n");
     // h2 misses the rollback, and returns after the next deploy.
     cluster.kill("h2");
     let said = cluster.ask(&["rollback"]).says("not undone: exec[true] kept: no `undocmd`");
     said.says(", setting[a]\n").says("/h1/own]  no longer managed, but left in place");
     fs::remove_file(cluster.directory().join("d/bad")).unwrap();
-    deploy(&cluster, "", &format!("file: [{base}]"), &[]);
+    deploy(&cluster, "gone: forget", &format!("file: [{base}]"), &[]);
     cluster.start(&["h2"]);
     cluster.all_converge();
     ["h1", "h2"].into_iter().for_each(|host| fs::remove_file(cluster.path(host, "own")).unwrap());
     assert_eq!(tree(&cluster.path("", "")), before);
-}
-
-#[test]
-#[ignore = "needs etcd"]
-fn plain_rollback_names_what_it_leaves() {
-    let cluster = pair();
-    deploy(&cluster, "", "line: [{name: l, file: 'HOME/f', content: a}]", &[]).exits(0);
-    deploy(&cluster, "", "line: [{name: l, file: 'HOME/f', content: b}]", &[]).exits(0);
-    let said = cluster.ask(&["rollback"]).exits(0);
-    said.says("line[l]  what it no longer declares is left in place").says("`state: absent`");
-    cluster.all_have("f", "a\nb\n");
-    assert!(!cluster.host("h1").state().join("undo").exists());
 }
 
 #[test]
@@ -80,7 +69,7 @@ fn rollback_to_a_whole_file_leaves_no_setting() {
         "file: [{name: 'HOME/a.ini', content: a = 1}]",
         "setting: [{name: a, file: 'HOME/a.ini', value: 5}]",
     ] {
-        deploy(&cluster, "rollback: undo", resources, &[]).exits(0);
+        deploy(&cluster, "gone: forget", resources, &[]).exits(0);
     }
     let said = cluster.ask(&["rollback"]).exits(0).all();
     assert!(!said.contains("left"), "{said}");
@@ -92,14 +81,15 @@ fn rollback_to_a_whole_file_leaves_no_setting() {
 fn many_undos_need_a_permission() {
     let cluster = pair();
     let files = "file: [{name: 'HOME/{{ item }}', content: x, for_each: [a,b,c,d,e,f,g,h,i,j,k]}]";
-    deploy(&cluster, "gone: remove", files, &[]).exits(0);
-    let refused = deploy(&cluster, "gone: remove", "", &[]).exits(1);
-    refused.says("this deploy undoes 11 resources on h1, and the limit is 10");
+    deploy(&cluster, "", files, &[]).exits(0);
+    let refused = deploy(&cluster, "", "", &[]).exits(1);
+    refused.says("11 resources");
     assert_eq!(cluster.stored()[0], [1]);
-    let plan = cluster.plan(&["--live"]).exits(0).says("--allow-undo 11");
-    plan.says("/h2/k]  will be undone").says("/h2/k]]: delete");
+    let plan = cluster.plan(&["--live"]).exits(0);
+    let plan = plan.says("/h2/k]  will be undone").says("/h2/k]]: delete");
     assert_eq!(count(&cluster, "h2"), 11);
-    cluster.deploy(&["--allow-undo", "11"]).exits(0);
+    cluster.deploy(&["--allow-undo", "10"]).exits(1);
+    cluster.deploy(&[&advised_flag(&plan)]).exits(0);
     assert_eq!(count(&cluster, "h2"), 0);
 }
 
@@ -117,10 +107,10 @@ fn revoked_key_does_not_wait_for_many_undos() {
         "'ssh:authorized_key': [{{name: leaver, user: {user}, file: 'HOME/keys', content: \
          'ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8g'}}]"
     );
-    deploy(&cluster, "gone: remove", &format!("{}, {key}", files(13)), &[]).exits(0);
+    deploy(&cluster, "", &format!("{}, {key}", files(13)), &[]).exits(0);
     cluster.stop("h2");
     for count in [7, 1] {
-        deploy(&cluster, "gone: remove", &files(count), &[]).exits(0);
+        deploy(&cluster, "", &files(count), &[]).exits(0);
     }
 
     cluster.start(&["h2"]);
@@ -138,12 +128,12 @@ fn removed_label_is_held_also_on_a_host_that_was_off() {
     };
     label(&cluster, "db=yes");
     let file = "file: [{name: 'HOME/f', content: x, hosts: {labels: {db: 'yes'}}}]";
-    deploy(&cluster, "gone: remove", file, &[]).exits(0);
+    deploy(&cluster, "", file, &[]).exits(0);
     cluster.gets("h2", "f", "x");
     cluster.kill("h2");
     label(&cluster, "db-");
     cluster.agent("h1").until(|status| status.held_undos == Some(1));
-    deploy(&cluster, "gone: remove # new", file, &[]).exits(6).says("undos are held");
+    deploy(&cluster, "# new", file, &[]).exits(6).says("undos are held");
     cluster.start(&["h2"]);
     cluster.agent("h2").until(|status| status.held_undos == Some(1));
     cluster.all_converge();
@@ -158,11 +148,11 @@ fn removed_label_is_held_also_on_a_host_that_was_off() {
 #[ignore = "needs etcd"]
 fn collecting_host_undoes_before_it_converges() {
     let cluster = pair();
-    let key = "gone: remove\ncollect: [{kind: file, into: 'HOME/'}]";
+    let key = "collect: [{kind: file, into: 'HOME/'}]";
     let files = "file: [{name: 'HOME/own', content: x}, {name: '@@/shared', content: x}]";
     deploy(&cluster, key, files, &[]).exits(0);
     cluster.gets("h2", "shared", "x");
-    deploy(&cluster, key, "", &[]).exits(0);
+    deploy(&cluster, key, "file: [{name: '@@/shared', content: x}]", &[]).exits(0);
     assert_eq!(Vec::from_iter(tree(&cluster.path("h2", "")).into_keys()), ["shared"]);
 }
 
@@ -173,7 +163,7 @@ fn host_that_is_cut_off_runs_undocmd() {
     deploy(&cluster, "", "", &[]).exits(0);
     let exec = "exec: [{name: wall, shell: /bin/sh, undocmd: 'rm HOME/wall', \
                 cmd: 'touch HOME/wall; until test -e HOME/go; do sleep 0.05; done'}]";
-    deploy(&cluster, "rollback: undo", exec, &["--on", "h2", "--return-after", "2", "--wait", "0"]);
+    deploy(&cluster, "gone: forget", exec, &["--on", "h2", "--return-after", "2", "--wait", "0"]);
     cluster.gets("h2", "wall", "");
     cluster.kill("h1");
     cluster.agent("h2").until(|status| status.deploy_id() == Some(1));
@@ -187,7 +177,7 @@ fn cut_off_by_first_deploy(return_after: &str) -> Cluster {
     let resources = "file: [{name: 'HOME/wall', content: x}], exec: [{name: slow, shell: /bin/sh, \
                      cmd: 'while test -d HOME -a ! -e HOME/go; do sleep 0.05; done'}]";
     let flags = ["--on", "h2", "--return-after", return_after, "--wait", "0"];
-    deploy(&cluster, "rollback: undo", resources, &flags);
+    deploy(&cluster, "gone: forget", resources, &flags);
     cluster.gets("h2", "wall", "x");
     cluster.kill("h1");
     cluster.agent("h2").until(|status| status.lacks_quorum());
@@ -221,9 +211,10 @@ fn deploy_names_its_undos_and_a_misspelt_forget() {
     let cluster = pair();
     let files =
         "file: [{name: 'HOME/f', content: x}], exec: [{name: db, cmd: 'true', undocmd: 'true'}]";
-    deploy(&cluster, "gone: remove", files, &[]).exits(0);
-    let key = "gone: remove\nforget: ['exec[bd]']";
-    let said = deploy(&cluster, key, "file: [{name: 'HOME/f', content: x}]", &[]).exits(0);
+    deploy(&cluster, "", files, &[]).exits(0);
+    let key = "forget: ['exec[bd]']";
+    let said = deploy(&cluster, key, "file: [{name: 'HOME/f', content: x}]", &["--confirm", "all"])
+        .exits(0);
     said.says("undoes    exec[db] on h1 h2").says("`forget` has exec[bd], but no host");
 
     let later = deploy(&cluster, key, "", &["--json"]).exits(0);
@@ -237,7 +228,7 @@ fn rollback_passes_a_failure_and_repeats_a_lost_refresh() {
     let cluster = pair();
     cluster.write("d/page", "x");
     let tree = |more| format!("{{name: 'HOME/d/', source: d/, recurse: true, {more}}}");
-    deploy(&cluster, "rollback: undo", &format!("file: [{}]", tree("")), &[]).exits(0);
+    deploy(&cluster, "gone: forget", &format!("file: [{}]", tree("")), &[]).exits(0);
     let owner = if nix::unistd::geteuid().is_root() { "owner: nobody" } else { "" };
     let bad = format!(
         "file: [{}, {{name: 'HOME/bad', content: x, notify: 'exec[reload]'}}], \
@@ -245,9 +236,9 @@ fn rollback_passes_a_failure_and_repeats_a_lost_refresh() {
          {{name: 'true', undocmd: 'false', after: 'file[HOME/bad]'}}]",
         tree(owner)
     );
-    deploy(&cluster, "rollback: undo", &bad, &[]).exits(0);
+    deploy(&cluster, "gone: forget", &bad, &[]).exits(0);
 
-    cluster.ask(&["rollback"]).exits(6).says("undo[exec[true]]");
+    cluster.ask(&["rollback", "--confirm", "all"]).exits(6).says("undo[exec[true]]");
     cluster.all_have("loaded", "d\nloaded\n");
     let page = fs::metadata(cluster.path("h2", "d/page")).unwrap();
     assert_eq!(std::os::unix::fs::MetadataExt::uid(&page), nix::unistd::geteuid().as_raw());
@@ -256,9 +247,7 @@ fn rollback_passes_a_failure_and_repeats_a_lost_refresh() {
 #[test]
 #[ignore = "needs etcd"]
 fn rollback_undoes_nothing_for_a_lost_label() {
-    for (key, is_off) in
-        [("gone: remove", false), ("rollback: undo", false), ("gone: remove", true)]
-    {
+    for (key, is_off) in [("", false), ("gone: forget", false), ("", true)] {
         let mut cluster = pair();
         let file = "file: [{name: 'HOME/db', content: x, hosts: {labels: {db: 'yes'}}}]";
         deploy(&cluster, key, file, &[]).exits(0);
@@ -293,10 +282,10 @@ fn file_of_a_source_becomes_a_directory_and_back() {
     let cluster = pair();
     let tree = "file: [{name: 'HOME/d/', source: d/, recurse: true}]";
     cluster.write("d/a", "file");
-    deploy(&cluster, "gone: remove", tree, &[]).exits(0);
+    deploy(&cluster, "", tree, &[]).exits(0);
     fs::remove_file(cluster.directory().join("d/a")).unwrap();
     cluster.write("d/a/b", "inside");
-    deploy(&cluster, "gone: remove", tree, &[]).exits(0);
+    deploy(&cluster, "", tree, &[]).exits(0);
     cluster.all_have("d/a/b", "inside");
     cluster.ask(&["rollback"]).exits(0);
     cluster.all_have("d/a", "file");
@@ -330,7 +319,7 @@ fn rollback_swaps_a_line_that_its_judge_requires() {
     for size in [1, 2] {
         let line =
             format!("{{name: l, file: 'HOME/f', content: size {size}, validate: grep size %s}}");
-        deploy(&cluster, "gone: remove", &format!("line: [{line}]"), &[]).exits(0);
+        deploy(&cluster, "", &format!("line: [{line}]"), &[]).exits(0);
     }
     cluster.ask(&["rollback"]).exits(0);
     cluster.all_have("f", "size 1\n");

@@ -11,7 +11,7 @@ use support::{Agent, PROGRAM, Said, Site, scaled};
 
 use super::disk::Disk;
 use super::model::{Files, IN_TREE, PARTS, Part, Plan, originals};
-use super::{ONCE, put};
+use super::put;
 
 const VERSIONS: u64 = 3;
 
@@ -67,8 +67,8 @@ impl Host {
     fn start(&self, plan: &Plan) -> Agent {
         self.site.write("site.yaml", &plan.text("DIR/root/etc"));
         let mut command = PROGRAM.command();
-        command.args(["run", "--prefix"]).arg(self.site.path("state/quorate"));
-        command.args(ONCE.map(|word| self.site.fill(word)));
+        command.args(["apply", "--local", "--confirm", "all", "--prefix"]);
+        command.args(["state/quorate", "site.yaml"].map(|name| self.site.path(name)));
         self.site.spawn(command)
     }
 

@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt;
 
 use support::{Site, wait_for};
 
-use super::{apply, has, names, put, removing, start, with};
+use super::{apply, confirm, has, names, put, removing, start, with};
 
 /// Writes `NAME.tar`, whose files all have that name as their text.
 fn pack(site: &Site, name: &str, files: &[&str]) {
@@ -177,6 +177,6 @@ fn large_file_of_others_is_named_and_comes_back() {
     let log = apply(&site, "archive: [{name: DIR/o, source: DIR/a.tar}]");
     has(&log, "db replaced, code added");
     has(&log, "the old db is kept as ");
-    apply(&site, "");
+    confirm(&site, "");
     assert!(fs::read(site.path("o/db")).unwrap() == before);
 }

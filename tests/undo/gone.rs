@@ -5,7 +5,9 @@ use std::os::unix::fs::{PermissionsExt as _, symlink};
 
 use support::{Site, quorate, wait_for};
 
-use crate::undo::{apply, disk, edit, has, names, once, put, removing, start, with};
+use crate::undo::{
+    apply, apply_command, confirm, disk, edit, has, names, once, put, removing, start, with,
+};
 
 #[test]
 fn files_links_modes_and_trees_come_back() {
@@ -22,7 +24,7 @@ fn files_links_modes_and_trees_come_back() {
          {name: DIR/o/tree/, source: tree/, recurse: true}]",
     );
     assert_eq!(site.read("o/tree/sub/b").unwrap(), "b");
-    apply(&site, "");
+    confirm(&site, "");
     assert_eq!(disk(&site), before);
     let state = support::tree(&site.path("state/undo"));
     assert_eq!(Vec::from_iter(state.keys()), ["content", "ledger.jsonl"]);
@@ -54,7 +56,7 @@ fn settings_come_back_in_their_old_spelling() {
             );
             assert_ne!(disk(&site), before);
         }
-        let log = apply(&site, "");
+        let log = confirm(&site, "");
         assert_eq!(disk(&site), before, "{log}");
     }
 }
@@ -125,10 +127,12 @@ fn dropped_absent_brings_nothing_back() {
 }
 
 #[test]
-fn site_without_the_keys_has_no_ledger() {
+fn plain_graph_has_no_ledger() {
     let site = with(&[]);
-    once(&site, "resources: {file: [{name: DIR/o/f, content: x}]}", 0);
-    apply(&site, "");
+    for resources in ["file: [{name: DIR/o/f, content: x}]", ""] {
+        site.write("site.yaml", &format!("graph: g\nresources: {{{resources}}}\n"));
+        apply_command(&site, &[]).exits(0);
+    }
     assert_eq!((names(&site), site.path("state/undo").exists()), (vec!["f".into()], false));
 }
 
@@ -142,7 +146,7 @@ fn nearest_gone_wins_and_forget_spares() {
     once(&site, &format!("{uses}\nresources: {{file: [{{name: DIR/o/site, content: x}}]}}"), 0);
     once(&site, "forget: ['role:r/c', 'file[DIR/o/a-own]']", 0);
     once(&site, "", 0);
-    assert_eq!(names(&site), ["a-own", "b", "c", "c-own", "site"]);
+    assert_eq!(names(&site), ["a-own", "b", "c", "c-own"]);
 }
 
 #[test]
@@ -163,7 +167,7 @@ fn undos_run_backwards_and_refresh_what_stays() {
     apply(&site, &format!("{others}, exec: [{reload}, {}]", execs.join(", ")));
     assert_eq!(site.read("seen").unwrap(), "f\n");
     for _ in 0..2 {
-        apply(&site, &format!("exec: [{reload}]"));
+        confirm(&site, &format!("exec: [{reload}]"));
     }
     assert_eq!([site.read("ran").unwrap(), site.read("seen").unwrap()], ["b f\na\n", ""]);
 }
@@ -174,7 +178,7 @@ fn corrected_undocmd_runs_nothing() {
     for name in ["typo", "right"] {
         apply(&site, &format!("exec: [{{name: a, cmd: 'true', undocmd: touch DIR/o/{name}}}]"));
     }
-    apply(&site, "");
+    confirm(&site, "");
     assert_eq!(names(&site), ["right"]);
 }
 
@@ -183,7 +187,6 @@ fn wrong_keys_are_reported() {
     let site = with(&[]);
     for (text, error) in [
         ("gone: delete", "`gone` cannot be `delete`"),
-        ("gone: remove\nrollback: keep", "contradicts `gone: remove`"),
         ("forget: [nginx]", "`forget` takes resources and roles"),
         ("forget: ['pgk[vim]']", "pkg"),
         ("resources: {noop: [{name: a, gone: '{{ 1 }}'}]}", "cannot be a template"),
@@ -204,7 +207,7 @@ fn stored_ledger_of_version_1_is_undone() {
     apply(&site, "");
     put(&site, "state/undo/ledger.jsonl", &ledger);
     put(&site, "state/undo/content/2", "vendor");
-    apply(&site, "");
+    confirm(&site, "");
     let texts = disk(&site).into_values().map(|(_, text)| text);
     assert_eq!(Vec::from_iter(texts), ["port = 1\n", "vendor", "mine"]);
 }
@@ -229,7 +232,7 @@ fn file_with_a_kept_setting_stays_private() {
          setting: [{name: password, file: DIR/o/a.ini, value: x}]",
     );
     fs::write(site.path("o/a.ini"), "password = y\n").unwrap();
-    apply(&site, "");
+    confirm(&site, "");
     assert_eq!(disk(&site)["a.ini"].0 & 0o777, 0o600);
 }
 
@@ -243,9 +246,10 @@ fn file_stays_private_if_its_undo_comes_after_a_restart() {
          setting: [{name: password, file: DIR/o/a.ini, value: x, after: ['exec[e]']}]",
     );
     fs::write(site.path("o/a.ini"), "password = y\n").unwrap();
-    once(&site, &removing(""), 5);
+    edit(&site, &removing(""));
+    apply_command(&site, &["--confirm", "all"]).exits(5);
     site.write("go", "");
-    apply(&site, "");
+    confirm(&site, "");
     assert_eq!(disk(&site)["a.ini"].0 & 0o777, 0o600);
 }
 
@@ -273,7 +277,7 @@ fn private_original_does_not_come_back_readable() {
     apply(&site, "file: [{name: DIR/o/conf, content: harmless}]");
     set_mode(&site, "conf", 0o644);
 
-    apply(&site, "");
+    confirm(&site, "");
     assert_eq!(disk(&site)["conf"], (0o100_600, "password".to_owned()));
 }
 
@@ -286,7 +290,7 @@ fn file_stays_private_while_the_site_fills_it() {
     apply(&site, setting);
     assert_eq!(disk(&site)["a.ini"].0 & 0o777, 0o600);
 
-    apply(&site, "");
+    confirm(&site, "");
     assert_eq!(disk(&site)["a.ini"], (0o100_644, String::new()));
 }
 
@@ -372,6 +376,6 @@ fn old_list_of_keys_returns_without_the_revoked_ones() {
     let site = with(&[("authorized_keys", "ssh-rsa AAAA1 ann\nssh-rsa AAAA2 bob\n")]);
     let keys = r#""ssh-rsa AAAA1 ann\nssh-rsa AAAA3 new\n""#;
     apply(&site, &format!("file: [{{name: DIR/o/authorized_keys, content: {keys}}}]"));
-    has(&apply(&site, ""), "its revoked keys do not come back");
+    has(&confirm(&site, ""), "its revoked keys do not come back");
     assert_eq!(site.read("o/authorized_keys").unwrap(), "ssh-rsa AAAA1 ann\n");
 }

@@ -110,7 +110,8 @@ fn failed_undo_blocks_later_ones_until_a_retry() {
     let exec = "{name: a, cmd: 'true', undocmd: test -e DIR/ok, after: 'file[DIR/o/f]'}";
     apply(&site, &format!("{FILE}, exec: [{exec}]"));
     let agent = start(&site, &removing(""));
-    assert!(agent.status().is("undo[exec[a]]", State::Failed));
+    site.ask(&["undo", "--apply"]).exits(0);
+    agent.until(|status| status.converged && status.is("undo[exec[a]]", State::Failed));
     assert_eq!(names(&site), ["f"]);
     put(&site, "ok", "");
     site.ask(&["retry"]).exits(0);

@@ -2,7 +2,10 @@
 
 use support::{State, StatusExt};
 
-use crate::undo::{apply, apply_and_hold, edit, has, names, once, put, removing, start, with};
+use crate::undo::{
+    apply, apply_and_hold, apply_command, confirm, edit, has, names, once, put, removing, start,
+    with,
+};
 
 const OLD: &str = "file: [{name: DIR/o/old, content: x}]";
 const FAILING: &str = "exec: [{name: new, cmd: test -e DIR/ok}]";
@@ -135,7 +138,7 @@ fn undocmd_has_the_setting_of_the_run() {
         );
         apply(&site, &exec);
     }
-    apply(&site, "");
+    confirm(&site, "");
     assert_eq!([site.read("o/a/f").unwrap(), site.read("o/b/f").unwrap()], ["a\n", ""]);
 }
 
@@ -171,6 +174,8 @@ fn stored_runs_and_holds_of_a_ledger_are_read() {
         &apply_and_hold(&site, ""),
         "exec[failed]: undo held, because its command has never succeeded",
     );
+    edit(&site, &removing(""));
+    apply_command(&site, &["--apply-undos"]);
     assert!(!site.path("o/a/f").exists());
 }
 
@@ -180,7 +185,7 @@ fn stored_holds_for_consent_are_read() {
     apply(&site, "");
     put(&site, "state/undo/ledger.jsonl", include_str!("../compat/ledger-1-consent.jsonl"));
     let _agent = start(&site, &removing(""));
-    site.ask(&["undo"]).says("has shown its `undocmd`").says("nobody has confirmed");
+    site.ask(&["undo"]).says("has shown its `undocmd`").says("it needs your consent");
     assert_eq!(names(&site), ["a", "a/f", "b", "b/f"]);
 }
 
@@ -198,7 +203,7 @@ fn exec_stays_the_same_while_it_keeps_its_creates() {
     apply(&site, &format!("exec: [{}]", exec("both", "mkdir -p DIR/o/db")));
     assert!(!site.path("undone").exists());
 
-    apply(&site, "");
+    confirm(&site, "");
     assert_eq!(site.read("undone").unwrap(), "both\n");
 }
 

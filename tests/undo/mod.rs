@@ -1,8 +1,9 @@
-//! Tests `validate` and `gone: remove` on one real agent.
+//! Tests `validate` and undos on one real agent.
 
 mod archives;
 mod gone;
 mod held;
+mod implied;
 mod last;
 mod others;
 mod settled;
@@ -12,7 +13,7 @@ mod validate;
 
 use std::fs;
 
-use support::{Agent, Site};
+use support::{Agent, Said, Site};
 
 /// A folder with these files below `o/`.
 fn with(files: &[(&str, &str)]) -> Site {
@@ -31,9 +32,9 @@ fn edit(site: &Site, text: &str) {
     site.write("site.yaml", &format!("language: 2\ngraph: g\n{text}\n"));
 }
 
-/// A site with `gone: remove` and these resources.
+/// A site with these resources.
 fn removing(resources: &str) -> String {
-    format!("gone: remove\nresources: {{{resources}}}")
+    format!("resources: {{{resources}}}")
 }
 
 /// Applies a site once, and returns the log.
@@ -48,6 +49,19 @@ fn once(site: &Site, text: &str, code: i32) -> String {
 #[track_caller]
 fn apply(site: &Site, resources: &str) -> String {
     once(site, &removing(resources), 0)
+}
+
+/// Like [`apply`], with consent to each undo.
+#[track_caller]
+fn confirm(site: &Site, resources: &str) -> String {
+    edit(site, &removing(resources));
+    let said = apply_command(site, &["--confirm", "all"]).exits(0);
+    said.all().replace(&site.fill("DIR/o/"), "")
+}
+
+fn apply_command(site: &Site, flags: &[&str]) -> Said {
+    let file = site.fill("DIR/site.yaml");
+    site.ask(&[&["apply", "--local", "--hostname", "h1", &file], flags].concat())
 }
 
 /// Like [`apply`], for a site whose undo is held.

@@ -2,7 +2,7 @@
 
 use support::{Site, wait_for};
 
-use crate::undo::{apply, has, once, put, removing, start, with};
+use crate::undo::{apply, confirm, has, once, put, removing, start, with};
 
 /// Logs what it sees, and accepts a file with exactly one `size`, at most one `port` and no typo.
 const JUDGE: &str = "xargs <$1 >>DIR/judged; ! grep typo $1 && \
@@ -82,7 +82,7 @@ fn original_comes_back_after_two_rewritten_values() {
         apply(&site, &lines(&[&line("a", "size", 1), &line("b", "port", 1)]));
         apply(&site, &lines(&[&line(first, "size", 2), &line(second, "port", 2)]));
         assert_eq!(content(&site), "size 2\nport 2\n");
-        apply(&site, "");
+        confirm(&site, "");
         assert_eq!(content(&site), "size 0\n#port 0\n");
     }
 }

@@ -5,7 +5,7 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 
 use support::{Site, wait_for};
 
-use super::{apply, disk, has, names, removing, start, with};
+use super::{apply, confirm, disk, has, names, removing, start, with};
 
 #[test]
 fn patterns_and_blocks_behind_a_link_are_undone() {
@@ -30,7 +30,7 @@ fn patterns_and_blocks_behind_a_link_are_undone() {
     wait_for("the block is repaired", || site.read("o/real").filter(|now| *now == text(3)));
     drop(agent);
 
-    apply(&site, "");
+    confirm(&site, "");
     assert_eq!(disk(&site), before);
 }
 
@@ -53,7 +53,7 @@ fn modes_of_a_tree_stay_inside_it_and_are_undone() {
     wait_for("the mode is repaired", || (mode("t/d/f") == 0o600).then_some(()));
     drop(agent);
 
-    apply(&site, "");
+    confirm(&site, "");
     assert_eq!(disk(&site), before);
 }
 
@@ -96,6 +96,6 @@ fn archive_is_repaired_upgraded_renamed_and_undone() {
     assert!(!log.contains("deleted"), "{log}");
     assert_eq!(disk(&site), upgraded);
 
-    apply(&site, "");
+    confirm(&site, "");
     assert_eq!(disk(&site), before);
 }

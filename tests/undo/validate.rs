@@ -3,7 +3,9 @@
 use dice::Dice;
 use support::{Site, State, StatusExt, quorate, wait_for};
 
-use crate::undo::{apply, disk, edit, has, names, once, put, removing, start, with};
+use crate::undo::{
+    apply, apply_command, confirm, disk, edit, has, names, once, put, removing, start, with,
+};
 
 /// Counts its runs, waits while `hang` exists, and rejects the word `typo`.
 const JUDGE: &str = "echo >>DIR/judged
@@ -149,7 +151,8 @@ fn undo_passes_the_command_too() {
                 "file: [{{name: DIR/o/a, content: good, validate: 'sh DIR/judge {argument}'}}]"
             ),
         );
-        once(&site, &removing(""), 5);
+        edit(&site, &removing(""));
+        apply_command(&site, &["--confirm", "all"]).exits(5);
         assert_eq!(site.read("o/a").unwrap(), "good");
         put(&site, "lenient", "");
         apply(&site, "");
@@ -216,7 +219,7 @@ fn rejected_change_leaves_no_entry_and_no_directory() {
         put(&site, "lenient", "");
         let before = disk(&site);
         once(&site, &text, 0);
-        apply(&site, "");
+        confirm(&site, "");
         assert_eq!(disk(&site), before);
     }
     let site = with(&[]);

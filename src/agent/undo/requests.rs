@@ -75,7 +75,7 @@ impl Preview {
         all
     }
 
-    /// The new line or setting that writes again what a step undoes.
+    /// The new line or setting that takes the place of what a step undoes.
     async fn heir(
         &self,
         step: &Step,

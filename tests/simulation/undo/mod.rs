@@ -113,7 +113,6 @@ fn faults_cause_each_hold_of_a_deployed_host() {
         "Lockout",
         "NeverSucceeded",
         "EmptyRole",
-        "Unseen",
         "Unconfirmed",
     ];
     for seed in 0..500 {

@@ -1,7 +1,5 @@
 language: 3
 graph: site
-gone: remove
-confirm: true
 resources:
   file:
   - {name: /tmp/motd, source: files/motd}

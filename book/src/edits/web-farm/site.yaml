@@ -1,6 +1,5 @@
 language: 3
 graph: web-farm
-gone: remove
 groups:
   lb: [h1]
   web: [h2, h3, h4]

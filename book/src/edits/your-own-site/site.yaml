@@ -1,6 +1,5 @@
 language: 3
 graph: my-site
-gone: remove
 groups:
   web: [web1, web2, web3]
   lb: [lb1]

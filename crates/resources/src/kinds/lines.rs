@@ -6,7 +6,7 @@ use crate::ledger::{Bytes, digest};
 use crate::machine::line_end;
 
 /// The lines of a text, with their endings.
-pub(super) fn of(text: &[u8]) -> Vec<&[u8]> {
+pub(crate) fn of(text: &[u8]) -> Vec<&[u8]> {
     text.split_inclusive(|byte| *byte == b'\n').collect()
 }
 

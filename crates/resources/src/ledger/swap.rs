@@ -5,7 +5,9 @@
 //! judges only the final content, and a rejection leaves the file and the ledger as they were.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use async_trait::async_trait;
@@ -16,6 +18,7 @@ use super::{Effect, Entry, Job, Reverted, Step};
 use crate::kind::{Context, Hints, Outcome, Resource, Watch};
 use crate::kinds::account::access::{Loss, ONE_AT_A_TIME};
 use crate::kinds::edit::{Edit, Plan};
+use crate::kinds::lines;
 use crate::kinds::validate::run_apart;
 
 /// How many possible predecessors an edit tries one by one. Each attempt runs `validate`.
@@ -46,6 +49,8 @@ pub struct OldEdits {
     chosen: Vec<usize>,
     /// The effects of the last plan, by position.
     effects: Mutex<Vec<(usize, Effect)>>,
+    /// Whether the undos of the last plan put lines back, and the new edit replaces them all.
+    hides_originals: AtomicBool,
 }
 
 /// The plan for one write.
@@ -59,6 +64,16 @@ pub(crate) struct Swapped {
 impl Swapped {
     fn content(&self) -> &[u8] {
         self.edit.as_ref().map_or(&self.cleared, |edit| &edit.content)
+    }
+
+    /// Whether the undos put lines back, of which the new edit leaves none.
+    fn hides_originals(&self, present: &[u8]) -> bool {
+        let mut returning = BTreeSet::from_iter(lines::of(&self.cleared));
+        for line in lines::of(present) {
+            returning.remove(line);
+        }
+        let staying = lines::of(self.content());
+        !returning.is_empty() && !staying.iter().any(|line| returning.contains(line))
     }
 
     /// The whole change of a file that has this content.
@@ -81,6 +96,11 @@ fn overlaps(entry: &Entry, text: &[u8], plan: &dyn Fn(&[u8]) -> Plan) -> bool {
 }
 
 impl OldEdits {
+    fn new(all: Arc<[OldEdit]>, chosen: Vec<usize>) -> Arc<OldEdits> {
+        let (effects, hides_originals) = Default::default();
+        Arc::new(OldEdits { all, chosen, effects, hides_originals })
+    }
+
     fn effects(&self) -> MutexGuard<'_, Vec<(usize, Effect)>> {
         self.effects.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -109,6 +129,7 @@ impl OldEdits {
             }
         }
         let swapped = Swapped { edit: plan(&cleared)?, cleared };
+        self.hides_originals.store(swapped.hides_originals(present), Ordering::Relaxed);
 
         let mut locks_out = false;
         for (at, effect) in effects.iter_mut().filter(|it| matches!(it.1, Effect::Undone(_))) {
@@ -142,7 +163,7 @@ impl OldEdits {
 }
 
 impl Step {
-    /// Whether a new edit writes again all that these entries undo, so the file stays as it is.
+    /// Whether a new edit takes the place of these entries, so that no older state returns.
     pub async fn is_redone_by(&self, entries: &[Entry], new: &dyn Resource, cx: &Context) -> bool {
         let mut all = Vec::new();
         for entry in entries.iter().filter(|entry| !entry.claim.aspect.is_frame()) {
@@ -153,11 +174,12 @@ impl Step {
             all.push(OldEdit { step: Arc::new(self.clone()), job, is_certain: true });
         }
 
-        let old =
-            Arc::new(OldEdits { all: all.into(), chosen: Vec::new(), effects: Mutex::default() });
+        let old = OldEdits::new(all.into(), Vec::new());
         let dry = Context { apply: false, replaces: Some(old.clone()), ..cx.clone() };
+        let Ok(outcome) = new.run(&dry).await else { return false };
         // Without effects, the run has left the old edits out of its plan.
-        new.run(&dry).await == Ok(Outcome::Unchanged) && !old.effects().is_empty()
+        !old.effects().is_empty()
+            && (outcome == Outcome::Unchanged || old.hides_originals.load(Ordering::Relaxed))
     }
 }
 
@@ -251,7 +273,7 @@ impl Resource for Swap {
         let possible: Vec<_> = (0..all.len()).rev().filter(|at| !all[*at].is_certain).collect();
         let mut error = String::new();
         for chosen in attempts(possible.clone(), self.predecessors.is_sole_heir) {
-            let old = Arc::new(OldEdits { all: all.clone(), chosen, effects: Mutex::default() });
+            let old = OldEdits::new(all.clone(), chosen);
             let attempt = Context { replaces: Some(old.clone()), ..cx.clone() };
             match run_apart(self.resource.clone(), attempt).await {
                 Ok(outcome) => return old.settle(cx).await.map(|()| outcome),

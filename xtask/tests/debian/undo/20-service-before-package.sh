@@ -4,7 +4,7 @@ apply 'pkg: [{name: nginx}, {name: nginx-common}]' \
     'svc: [{name: nginx, state: running, startup: enabled}]' \
     'file: [{name: /etc/nginx/conf.d/a.conf, content: "gzip_vary on;", validate: nginx -t}]'
 apply
-test "$(grep -o 'undo.[a-z]*' log | uniq | xargs)" = 'undo[svc undo[file undo[pkg'
+test "$(grep ' undone: ' log | cut -d[ -f1 | uniq | xargs)" = 'svc file pkg'
 not pgrep nginx
 not ls /usr/sbin/nginx
 not ls /etc/nginx/conf.d/a.conf

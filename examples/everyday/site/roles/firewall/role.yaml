@@ -1,4 +1,3 @@
-gone: remove
 params:
   open_ports: [22, 80, 443]
   servers: 10.0.0.0/24

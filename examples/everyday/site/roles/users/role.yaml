@@ -1,4 +1,3 @@
-gone: remove
 params: people.yaml
 resources:
   user:
