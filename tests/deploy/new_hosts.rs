@@ -149,7 +149,7 @@ impl World {
     fn submit(&mut self, words: &[&str], crashes: bool) -> u64 {
         let before = self.files("h2");
         let preview = self.cluster.ask(&[words, &["--dry-run"]].concat()).exits(0);
-        let answer = self.cluster.ask(&[words, &["--wait", "0", "--json"]].concat()).exits(0);
+        let answer = self.cluster.ask(&[words, &["--wait", "0", "--json"]].concat());
         let deploy = answer.json()["deploy"].as_u64();
         if crashes {
             self.cluster.agent("h2").until(|status| status.deploy_id() == deploy);

@@ -51,7 +51,9 @@ fn rollback_undoes_only_what_its_deploy_has_done() {
     cluster.all_have("f", "c\n");
     // h2 misses the rollback, and returns after the next deploy.
     cluster.kill("h2");
-    let said = cluster.ask(&["rollback"]).says("not undone: exec[true] kept: no `undocmd`");
+    let said = cluster
+        .ask(&["rollback", "--confirm", "all"])
+        .says("not undone: exec[true] kept: no `undocmd`");
     said.says(", setting[a]\n").says("/h1/own]  no longer managed, but left in place");
     fs::remove_file(cluster.directory().join("d/bad")).unwrap();
     deploy(&cluster, "gone: forget", &format!("file: [{base}]"), &[]);

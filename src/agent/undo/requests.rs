@@ -12,7 +12,7 @@ use quorate_resources::graph::{Graph, Vertex};
 use quorate_resources::kind::ledger::{
     Entry, Fate, Ledger, OtherChanges, Owner, Reason, Step, UNDO, UndoForecast,
 };
-use quorate_resources::kind::{Context, PathsInGraph};
+use quorate_resources::kind::{ARCHIVE, Context, PathsInGraph};
 use quorate_resources::undo;
 
 /// Entries, and what a dry run of their undos needs.
@@ -75,7 +75,7 @@ impl Preview {
         all
     }
 
-    /// The new line or setting that takes the place of what a step undoes.
+    /// The new line, setting or archive that takes the place of what a step undoes.
     async fn heir(
         &self,
         step: &Step,
@@ -83,7 +83,15 @@ impl Preview {
         changed: &[&Vertex],
     ) -> Option<ResourceId> {
         let path = Path::new(&entries.first()?.claim.object);
+        let unpacked = entries.iter().find(|entry| entry.kind == ARCHIVE);
         for vertex in changed {
+            // Another archive in the same directory is an upgrade.
+            if let Some(unpacked) = unpacked
+                && vertex.id.kind() == ARCHIVE
+                && vertex.resource.hints().path == Some(unpacked.claim.object.as_str().into())
+            {
+                return Some(vertex.id.clone());
+            }
             if vertex.resource.adds_to() != Some(path) {
                 continue;
             }

@@ -143,7 +143,7 @@ impl Farm {
             site += "resources: {exec: [{name: 'false', hosts: [h2, h3]}]}\n";
         }
         self.nodes.write("/root/site/site.yaml", &site);
-        let command = format!("quorate deploy --again --allow-undo 50 {flags} /root/site");
+        let command = format!("quorate deploy --again --confirm all {flags} /root/site");
         self.nodes.try_sh(&command)
     }
 

@@ -47,7 +47,7 @@ step() {
 # Each file in parts/ has one resource, and its name starts with the kind.
 declare_as() { echo "  - {$2}" >"parts/$1"; }
 write_site() {
-    printf 'language: 3\ngraph: g\ngone: remove\nconfirm: true\nresources:\n  noop: [{name: n}]\n' >site/site.yaml
+    printf 'language: 3\ngraph: g\nconfirm: true\nresources:\n  noop: [{name: n}]\n' >site/site.yaml
     for kind in $(find parts -type f -printf '%f\n' | cut -d- -f1 | sort -u); do
         echo "  $kind:"
         cat parts/"$kind"-*

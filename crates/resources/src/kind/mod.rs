@@ -64,7 +64,7 @@ pub(crate) use self::replaced::read_content;
 pub use self::replaced::{COPIES_BYTES_MAX, COPY_BYTES_MAX};
 pub use self::source::{Reporter, Source};
 pub use crate::kinds::authorized_key::KeyEntry;
-pub(crate) use crate::kinds::file::archive::ARCHIVE;
+pub use crate::kinds::file::archive::ARCHIVE;
 pub use crate::kinds::file::undo::unrestored_original;
 pub use crate::kinds::hostname::note_agent_has_machine_name;
 pub use crate::kinds::kv::key_in_store;

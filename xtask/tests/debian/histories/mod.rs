@@ -117,7 +117,7 @@ impl History {
             script += &format!("printf %s {} >site/{path}\n", lab::quoted(&text));
         }
         script += "sed -i -f keys.sed site/site.yaml site/roles/*/role.yaml\n";
-        let deploy = "quorate deploy --allow-undo 99 site/";
+        let deploy = "quorate deploy --confirm all site/";
         if kills {
             let delay = self.below(20);
             script += &format!(
@@ -168,7 +168,7 @@ impl History {
         self.steps.push("roll back".to_owned());
         self.site = site;
         self.has_data &= self.site.0.contains_key(&Part::Database);
-        self.node.sh("quorate deploy rollback --wait 150 || [ $? = 6 ]");
+        self.node.sh("quorate deploy rollback --confirm all --wait 150 || [ $? = 6 ]");
         self.judge(true);
         for probe in ["guest", "nginx", "shop", "release", "app", "conf"] {
             if let Some(before) = worked.get(probe) {

@@ -67,7 +67,7 @@ use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 
 /// The name of the kind.
-pub(crate) const ARCHIVE: &str = "archive";
+pub const ARCHIVE: &str = "archive";
 
 const DEFAULT_MAX_MB: i64 = 4096;
 
