@@ -18,6 +18,7 @@ use crate::fleet::progress::{Waiting, interruptible, line, say};
 use crate::fleet::ssh::{self, Destination, Input, Package, Session};
 use crate::fleet::summary::Summary;
 use crate::fleet::{EXIT_HOSTS, setup};
+use crate::installation::etcd;
 use quorate_base::ident::HostName;
 use quorate_base::store::StoreError;
 use quorate_exchange::exchange::requests::Request;
@@ -27,8 +28,8 @@ const HELP: &str = "\
 Examples:
   quorate host add --init --cluster prod ssh://h1 ssh://h2 ssh://h3
                         create a cluster, and log this machine in to it
-  quorate host add --init --auth --etcd etcd-v3.5.30-linux-amd64.tar.gz ssh://h1
-                        create one with authentication and this etcd release
+  quorate host add --init --etcd etcd-v3.5.30-linux-amd64.tar.gz ssh://h1
+                        create one with this etcd release
   quorate host add --label role=web ssh://admin@web1 ssh://admin@web2
                         add two servers to an existing cluster
 
@@ -60,9 +61,12 @@ pub(super) struct Args {
     /// Create the cluster on the first server
     #[arg(long)]
     init: bool,
-    /// Turn on authentication, so that hosts cannot overwrite each other's data
+    /// Turn on authentication, even in an existing cluster. A new cluster has it by default
     #[arg(long, requires = "init")]
     auth: bool,
+    /// Create the cluster without authentication, so that every host can change all others
+    #[arg(long, requires = "init", conflicts_with = "auth")]
+    no_auth: bool,
     /// The name under which this machine remembers the cluster
     #[arg(long, value_name = "NAME", value_parser = parse_name)]
     cluster: Option<String>,
@@ -83,12 +87,19 @@ pub(super) struct Args {
 struct Files {
     package: Package,
     etcd: Option<Package>,
+    /// The etcd that came with this program. It goes along with a copy of the program.
+    bundled_etcd: Option<Package>,
 }
 
 impl Files {
     /// Uploads the etcd, and returns its flag.
     async fn send_etcd(&self, session: &Session) -> Result<Option<String>, CommandError> {
-        let Some(etcd) = &self.etcd else { return Ok(None) };
+        let etcd = match (&self.etcd, &self.bundled_etcd) {
+            (Some(etcd), _) => etcd,
+            // A host of a cluster keeps its etcd.
+            (None, Some(etcd)) if session.server().await?.cluster.is_none() => etcd,
+            (None, _) => return Ok(None),
+        };
         session.send(etcd, "etcd").await?;
         Ok(Some(format!("--etcd={}", etcd.path())))
     }
@@ -113,7 +124,11 @@ impl Args {
         if self.no_server && !self.init && self.host.etcd.is_some() {
             return Err(CommandError::usage("a host with --no-server needs no --etcd"));
         }
+        let needs_etcd = self.host.etcd.is_none() && (self.init || !self.no_server);
+        let bundled =
+            if needs_etcd && self.package.is_none() { etcd::pack_bundled().await? } else { None };
         let files = Files {
+            bundled_etcd: bundled.map(|archive| Package::read_etcd(archive.path())).transpose()?,
             package: Package::read(self.package.as_deref())?,
             etcd: self.host.etcd.as_deref().map(Package::read_etcd).transpose()?,
         };
@@ -224,6 +239,7 @@ impl Args {
 
         let mut words = [vec!["init".to_owned()], self.host.words()].concat();
         words.extend(self.auth.then(|| "--auth".to_owned()));
+        words.extend(self.no_auth.then(|| "--no-auth".to_owned()));
         words.extend(files.send_etcd(session).await?);
         let mut summary = setup::over_ssh(session, &files.package, &words, Input::None).await?;
         if ![0, EXIT_HOSTS].contains(&summary.code) {
@@ -264,8 +280,7 @@ impl Args {
             let server = async { Session::open(other).await?.server().await };
             if server.await.is_ok_and(|server| server.cluster.is_some()) {
                 return Err(CommandError::refused(format!(
-                    "{} is in a cluster already; to add this server to it, leave out --init and \
-                     --auth",
+                    "{} is in a cluster already; to add this server to it, leave out --init",
                     other.host
                 )));
             }
@@ -281,7 +296,7 @@ impl Args {
             if let Ok(Ok(_)) = tokio::time::timeout(ANSWER, voters).await {
                 return Err(CommandError::refused(format!(
                     "the cluster {name} still works, and a new one would replace this machine's \
-                     login; leave out --init and --auth, or set XDG_STATE_HOME to keep both"
+                     login; leave out --init, or set XDG_STATE_HOME to keep both"
                 )));
             }
         }

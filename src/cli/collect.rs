@@ -312,6 +312,6 @@ fn apply_rules(
     let known = || Listed::named(&Which::default(), Some(me.host.clone()));
     let (program, _) = check::program(graph, || Ok(Listed { me: me.clone(), ..known()? }))?;
     let (hosts, policy) = (site.hosts.clone(), policy.clone());
-    let place = Arc::new(Site { complete: true, hosts, policy, proved });
+    let place = Arc::new(Site { complete: true, hosts, policy, proved, ..Site::default() });
     Ok(trace::explain(Input::new(&Arc::new(program), &me, &place, &site.exports), &[]))
 }

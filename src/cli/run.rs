@@ -19,7 +19,7 @@ use quorate_exchange::deploy::SITE_FILE;
 const HELP: &str = "\
 Examples:
   quorate run yaml site.yaml                     keep a local file applied
-  quorate run --hostname h1 --ideal-cluster-size 3 empty
+  quorate run --hostname h1 --client-urls http://127.0.0.1:2379 empty
                                                  create a cluster
   quorate run --hostname h2 --seeds http://127.0.0.1:2379 \\
       --client-urls http://127.0.0.1:2381 \\
@@ -27,7 +27,8 @@ Examples:
 
 You rarely type this command, because `quorate host add` installs a service that runs it. The \
 agent creates or joins a cluster if you pass --seeds, --ideal-cluster-size, --client-urls or \
---server-urls. Otherwise, the agent runs without a cluster.
+--server-urls. Otherwise, the agent runs without a cluster. A new agent that runs as root and \
+applies deploys uses TLS, unless you write a URL with http://.
 
 The variable QUORATE_LOG filters the log, as in `warn,quorate::agent=debug`.
 
@@ -440,6 +441,7 @@ fn settings(args: Args, variables: Vec<(String, String)>) -> Result<Settings, St
         || !args.client_urls.is_empty()
         || !args.server_urls.is_empty();
     let cluster = clustered.then(|| ClusterSettings {
+        prefers_tls: false,
         seeds: list(args.seeds),
         client_urls: list(args.client_urls),
         server_urls: list(args.server_urls),

@@ -33,7 +33,8 @@ Exit codes:
   0    the host is in the cluster, even if it cannot be a voter
   1    the host could not join the cluster; its service is unchanged
   2    invalid command line
-  3    a port is in use, or the host runs a local file or is in another cluster
+  3    a port is in use, the host runs a local file or is in another cluster,
+       or its etcd is too old for a new cluster
   6    the host is in the cluster, but its deploy has not succeeded
   130  interrupted";
 
@@ -41,8 +42,8 @@ const INIT_HELP: &str = "\
 Examples:
   quorate init                     create a cluster on this server
   quorate init --address 10.0.0.1  choose one of the server's addresses
-  quorate init --auth --etcd etcd-v3.5.30-linux-amd64.tar.gz
-                                   create a cluster for production";
+  quorate init --etcd etcd-v3.5.30-linux-amd64.tar.gz
+                                   bring an etcd, as after `cargo install`";
 
 const JOIN_HELP: &str = "\
 Examples:
@@ -80,9 +81,8 @@ pub(super) struct HostFlags {
     /// Let the host keep running its local graph file, instead of receiving deploys
     #[arg(long)]
     pub(super) keep_graph: bool,
-    /// Install etcd from this release tarball. Ubuntu 22.04 and RHEL need this flag, because they
-    /// have no usable etcd package [default: use the installed etcd, or install the distribution's
-    /// package]
+    /// Install etcd from this release tarball [default: the etcd in quorate's package, unless a
+    /// recent one is installed]
     #[arg(long, value_name = "FILE")]
     pub(super) etcd: Option<PathBuf>,
     /// How long to wait for the host to join and apply its deploy
@@ -154,9 +154,12 @@ pub(super) struct Init {
     /// Desired number of voters [default: 3]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=7))]
     ideal_cluster_size: Option<u16>,
-    /// Turn on authentication, so that hosts cannot overwrite each other's data
+    /// Turn on authentication, even in an existing cluster. A new cluster has it by default
     #[arg(long)]
     auth: bool,
+    /// Create the cluster without authentication, so that every host can change all others
+    #[arg(long, conflicts_with = "auth")]
+    no_auth: bool,
     #[command(flatten)]
     host: HostFlags,
 }
@@ -202,7 +205,8 @@ pub(super) fn conclude(done: Result<Summary, CommandError>, json: bool) -> Comma
 
 /// Runs `init`. Only a person gets tokens; a script creates those that it needs.
 pub(super) fn init(args: &Init) -> CommandResult {
-    let setup = Setup { size: args.ideal_cluster_size, auth: args.auth, ..args.host.setup() };
+    let auth = (args.auth || args.no_auth).then_some(args.auth);
+    let setup = Setup { size: args.ideal_cluster_size, auth, ..args.host.setup() };
     match block_on(setup.run()) {
         Ok(Summary { host, text, code: 0, changed: true, .. }) if !args.host.json => {
             let next = next_steps(&host, args.ideal_cluster_size.unwrap_or(SIZE).max(2) - 1);

@@ -100,6 +100,11 @@ impl Package {
         Ok(Package { sha256: digest(&bytes), bytes, is_own: file.is_none() })
     }
 
+    /// Whether it is only the program, and no deb or tarball.
+    pub(crate) fn is_program(&self) -> bool {
+        self.bytes.starts_with(b"\x7fELF")
+    }
+
     /// Reads the file of `--etcd`.
     pub(crate) fn read_etcd(path: &Path) -> Result<Package, CommandError> {
         let bytes =

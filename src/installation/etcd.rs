@@ -1,4 +1,7 @@
 //! The etcd of the service: finds it, and installs one from a package or from a release.
+//!
+//! The etcd in quorate's package is never run in its place. A host without data takes a copy, so
+//! that an upgrade of quorate leaves the etcd of a member alone.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -8,6 +11,8 @@ use quorate_cluster::StartError;
 use quorate_cluster::etcd::flags::Version;
 use quorate_cluster::runtime::etcd::process::{self, Found, OWN_ETCD, Program};
 
+/// The directory in which quorate's packages bring `etcd` and `etcdutl`.
+const BUNDLED: &str = "/usr/lib/quorate/bundled";
 /// Where the script unpacks a release.
 const UNPACKED: &str = "/usr/lib/quorate/etcd.new";
 /// Names the package of etcd that quorate has installed, so that it can remove it again.
@@ -24,6 +29,22 @@ pub(crate) async fn of_service() -> Result<Found, Error> {
     let search_path = variables.get("PATH").cloned().unwrap_or_default();
     let found = process::find_in(named, search_path.as_ref(), true).await;
     found.map_err(|error| Error(error.to_string()))
+}
+
+/// Whether the service's etcd enforces permissions.
+pub(crate) async fn is_enforcing() -> Result<bool, Error> {
+    Ok(matches!(of_service().await?, Found::Program(etcd) if etcd.version.enforces_permissions()))
+}
+
+/// Packs the etcd of quorate's package like a release, if this machine has it.
+pub(crate) async fn pack_bundled() -> Result<Option<tempfile::NamedTempFile>, Error> {
+    if !Path::new(BUNDLED).join("etcd").exists() {
+        return Ok(None);
+    }
+    let archive = tempfile::NamedTempFile::new().map_err(Error::of("create a temporary file"))?;
+    let path = archive.path().to_string_lossy();
+    run(&["tar", "-I", "gzip -1", "-cf", &path, "-C", BUNDLED, "etcd", "etcdutl"]).await?;
+    Ok(Some(archive))
 }
 
 /// Installs the system's package of etcd with a `pkg` resource. The error says why there is still
@@ -112,6 +133,27 @@ impl Unpacked {
         };
         delete_unpacked();
         Err(Error(format!("{why}; take a release of etcd for linux and this processor")))
+    }
+
+    /// A copy of the etcd in quorate's package. `None` if there is none that the service would run.
+    pub(crate) async fn of_bundled() -> Result<Option<Unpacked>, Error> {
+        let named = service::environment().await?.remove("QUORATE_ETCD");
+        let found = process::find(Some(&Path::new(BUNDLED).join("etcd")), true).await;
+        let (Ok(Found::Program(etcd)), true) = (found, named.is_none_or(|name| name == OWN_ETCD))
+        else {
+            return Ok(None);
+        };
+
+        delete_unpacked();
+        let unpacked = Unpacked { version: etcd.version };
+        for (name, copy) in
+            [("etcd", UNPACKED.into()), ("etcdutl", unpacked_path(RESTORE_TOOLS[0]))]
+        {
+            fs::copy(Path::new(BUNDLED).join(name), &copy)
+                .and_then(|_| File::open(&copy)?.sync_all())
+                .map_err(Error::of(format!("write {}", copy.display())))?;
+        }
+        Ok(Some(unpacked))
     }
 
     /// Whether it is the same program as this one, and brings no missing tool for restores.

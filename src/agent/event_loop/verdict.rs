@@ -78,6 +78,7 @@ impl Agent {
     fn facts_without_resources(&self) -> HostFacts<'static> {
         let mut findings = self.desired.report().problems.findings.clone();
         findings.extend(self.publishing_problems());
+        findings.extend(self.unprotected());
 
         HostFacts {
             replaced_store: self.exchange.tasks.exports.borrow().doubt.clone(),
@@ -88,6 +89,16 @@ impl Agent {
             findings,
             ..HostFacts::default()
         }
+    }
+
+    /// Only a voter of a cluster with its own CA can enable authentication.
+    fn unprotected(&self) -> Option<HostProblem> {
+        let lacks_choice = self.exchange.sites.borrow().lacks_auth_choice;
+        let cluster = self.own_service.operator.as_ref().filter(|_| lacks_choice)?;
+        let text = "authentication is off, so every host can change all others; run `quorate \
+                    cluster auth enable`, or `quorate cluster auth disable` to leave it so";
+        (cluster.is_voter() && cluster.may_grant())
+            .then(|| HostProblem::new(ProblemKind::Unprotected, text))
     }
 
     fn publishing_problems(&self) -> Vec<HostProblem> {

@@ -63,7 +63,7 @@ pub(crate) fn start(
         if first.complete {
             views.send_replace(Arc::new(first));
         }
-        let (mut claimed_since, mut proved) = (None, None);
+        let (mut claimed_since, mut proved, mut lacks_auth_choice) = (None, None, false);
         let mut backoff = Backoff::default();
         loop {
             let again = claimed_since.is_some() && proved.is_none();
@@ -82,6 +82,7 @@ pub(crate) fn start(
                     if !matches!(message, FollowEvent::Lost(_)) {
                         proved = None;
                     }
+                    lacks_auth_choice = lacks_auth_record(&message).unwrap_or(lacks_auth_choice);
                     claimed_since = auth_since(message, claimed_since);
                     (None, &policy_at)
                 }
@@ -104,7 +105,7 @@ pub(crate) fn start(
                 }
                 None => {}
             }
-            let grants = Site { proved, ..known.grants() };
+            let grants = Site { proved, lacks_auth_choice, ..known.grants() };
             let differs = grants.complete && **views.borrow() != grants;
             if differs {
                 // An older policy in the file would admit denied exports again after a restart.
@@ -141,6 +142,18 @@ async fn next(asked: &mut Option<mpsc::Receiver<FollowEvent>>) -> Option<FollowE
     match asked {
         Some(asked) => asked.recv().await,
         None => std::future::pending().await,
+    }
+}
+
+/// Whether the store has no record about authentication. `None` if the event does not tell.
+fn lacks_auth_record(message: &FollowEvent) -> Option<bool> {
+    match message {
+        FollowEvent::Reset(snapshot) => Some(snapshot.get(&users::key()).is_none()),
+        FollowEvent::Changes(batch) => batch.changes.iter().rev().find_map(|change| match change {
+            Change::Put(entry) => (entry.key == users::key()).then_some(false),
+            Change::Delete { key } => (*key == users::key()).then_some(true),
+        }),
+        FollowEvent::Lost(_) => None,
     }
 }
 

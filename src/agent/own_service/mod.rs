@@ -66,7 +66,7 @@ pub(super) fn limit_trial() -> Option<JoinHandle<()>> {
 pub(super) struct OwnService {
     host: HostName,
     store: Arc<dyn Store>,
-    operator: Option<Operator>,
+    pub(super) operator: Option<Operator>,
     is_restarting: AtomicBool,
 }
 

@@ -52,6 +52,15 @@ const OTHER_CLUSTER: &str = "this host is in another cluster; take it out of tha
      `quorate host remove`, or with `quorate cluster leave`, `systemctl stop quorate` and \
      `quorate state reset`";
 
+/// Exists from the start of `init` until authentication is on, so that a repeated command can tell
+/// its own unfinished cluster from an older one.
+const UNPROTECTED_NOTE: &str = "/usr/lib/quorate/enable-auth";
+
+const OLD_ETCD: &str = "authentication needs etcd 3.4.44, 3.5.30, 3.6.11 or a later patch release, \
+     and this server has none. quorate's package brings one: install it, or pass it to `host add` \
+     with --package. Or pass a release of etcd with --etcd. With --no-auth, every host can change \
+     all others";
+
 pub(super) const NO_RESTORE_TOOL: &str = "this host cannot restore a snapshot, because it has no \
      etcdutl; install that program, or pass --etcd with a whole release";
 
@@ -61,7 +70,8 @@ pub(crate) struct Setup {
     /// `None` creates a cluster.
     pub(crate) invitation: Option<Invitation>,
     pub(crate) size: Option<u16>,
-    pub(crate) auth: bool,
+    /// `None` turns authentication on in a new cluster, and leaves an existing one as it is.
+    pub(crate) auth: Option<bool>,
     pub(crate) address: Option<IpAddr>,
     pub(crate) hostname: Option<HostName>,
     pub(crate) zone: Option<String>,
@@ -85,6 +95,10 @@ pub(super) struct Entered {
 
 fn is_in_cluster(state_dir: &Path) -> bool {
     identity(state_dir).is_some_and(|identity| identity.is_of_cluster())
+}
+
+fn has_etcd_data(state_dir: &Path) -> bool {
+    fs::read_dir(state_dir.join("etcd")).is_ok_and(|mut entries| entries.next().is_some())
 }
 
 fn owner(state_dir: &Path) -> Option<HostName> {
@@ -171,7 +185,16 @@ impl Setup {
                 address::has_free_ports(address)?;
             }
             let settings = Settings::first(self, &name, address);
+            let enables_auth = self.invitation.is_none() && self.auth != Some(false);
+            if enables_auth && !self.would_enforce(folder).await? {
+                return Err(CommandError::refused(OLD_ETCD));
+            }
             let verdict = self.prepare(folder, &settings).await?;
+            if enables_auth {
+                installation::put(UNPROTECTED_NOTE, b"", 0o644)?;
+            } else {
+                drop(fs::remove_file(UNPROTECTED_NOTE));
+            }
             Ok((address, settings, verdict))
         };
         let (address, settings, verdict) =
@@ -313,10 +336,29 @@ impl Setup {
         Ok(verdict)
     }
 
-    pub(super) async fn install_etcd(&self, folder: &Path) -> Result<(), CommandError> {
+    /// The etcd that the service is going to get, unless it keeps its own.
+    async fn new_etcd(&self, folder: &Path) -> Result<Option<Unpacked>, CommandError> {
         if let Some(archive) = &self.etcd {
+            return Ok(Some(Unpacked::from(archive).await?));
+        }
+        if has_etcd_data(folder) || etcd::is_enforcing().await? {
+            return Ok(None);
+        }
+        Ok(Unpacked::of_bundled().await?)
+    }
+
+    /// Whether etcd would enforce permissions after [`Setup::install_etcd`].
+    async fn would_enforce(&self, folder: &Path) -> Result<bool, CommandError> {
+        match self.new_etcd(folder).await? {
+            Some(new) => Ok(new.version.enforces_permissions()),
+            None => Ok(etcd::is_enforcing().await?),
+        }
+    }
+
+    pub(super) async fn install_etcd(&self, folder: &Path) -> Result<(), CommandError> {
+        if let Some(new) = self.new_etcd(folder).await? {
             let of_data = identity(folder).and_then(|identity| Version::parse(&identity.etcd?));
-            return Ok(Unpacked::from(archive).await?.install(of_data.as_slice())?);
+            return Ok(new.install(of_data.filter(|_| has_etcd_data(folder)).as_slice())?);
         }
         if let Found::Program(_) = etcd::of_service().await? {
             return Ok(());
@@ -415,22 +457,25 @@ impl Setup {
         }
     }
 
-    /// Enables authentication, or warns that it is off.
+    /// Turns authentication on in a new cluster. An existing one changes only with `--auth`.
     async fn protect(&self, folder: &Path, entered: &mut Entered) -> Result<(), CommandError> {
         let is_on = entered.cluster.protected.is_some();
-        if !self.auth && !is_on {
-            entered.warnings.push(
-                "authentication is off, so every host can change all others; pass --auth, or run \
-                 `quorate cluster auth enable`"
-                    .to_owned(),
-            );
-            return Ok(());
-        }
-        let verb =
-            if is_on { AuthVerb::Status } else { AuthVerb::Enable { channels: BTreeSet::new() } };
+        let is_new = Path::new(UNPROTECTED_NOTE).exists();
+        let verb = match (is_on, self.auth.or(is_new.then_some(true))) {
+            (false, Some(true)) => AuthVerb::Enable { channels: BTreeSet::new() },
+            // The cluster remembers the choice, so that its status reports no problem.
+            (false, Some(false)) => AuthVerb::Disable,
+            (true, Some(false)) => {
+                let next = "run `quorate cluster auth disable`";
+                entered.warnings.push(format!("--no-auth is not used; {next}"));
+                AuthVerb::Status
+            }
+            _ => AuthVerb::Status,
+        };
         let answer = Recipient::Agent(folder.to_owned()).site(Request::Auth(verb)).await?;
         let Answer::Auth(state) = answer else { return Err(CommandError::unexpected()) };
-        entered.changed |= !is_on;
+        drop(fs::remove_file(UNPROTECTED_NOTE));
+        entered.changed |= state.on != is_on;
         let next = "`quorate host upgrade --etcd FILE` does that";
         entered.warnings.extend(state.warning.map(|warning| format!("{warning}; {next}")));
         Ok(())
@@ -521,7 +566,10 @@ pub(crate) async fn over_ssh(
     words: &[String],
     input: Input<'_>,
 ) -> Result<Summary, CommandError> {
-    session.install_if_missing(package).await?;
+    // A lone program installs itself, after the checks that may refuse the server.
+    if !package.is_program() {
+        session.install_if_missing(package).await?;
+    }
     let program = package.program();
     let words = [&program].into_iter().chain(words).map(String::as_str).chain(["--json"]);
     session.json(&words.collect::<Vec<_>>(), input).await

@@ -24,13 +24,11 @@ pub(super) struct Package {
     pub(super) fields: &'static str,
 }
 
-/// The package lists etcd under `Suggests`, not `Depends`, because installing Debian's etcd starts
-/// a service that occupies the cluster's ports. Only a machine that decrypts the secrets of a site
-/// needs `age`.
+/// Only a machine that decrypts the secrets of a site needs `age`.
 pub(super) const AGENT: Package = Package {
     name: "quorate",
     depends: &["init-system-helpers"],
-    fields: "Suggests: etcd-server, etcd-client, age
+    fields: "Suggests: age
 Section: admin
 Priority: optional
 Description: agent that keeps a host in the state described in a YAML file
@@ -65,7 +63,7 @@ pub(super) fn build(
     let arch = image::arch();
     let fields = fields(package, version, arch, c_library, size(tree)?);
     put(&tree.join("DEBIAN/control"), fields.as_bytes(), 0o644)?;
-    let copyright = format!(
+    let mut copyright = format!(
         "Format: https://www.debian.org/doc/packaging-manuals/copyright-format/1.0/
 Upstream-Name: quorate
 
@@ -75,6 +73,14 @@ License: MIT or Apache-2.0
  The texts are in /usr/share/doc/{name}/LICENSE-MIT and LICENSE-APACHE.
 "
     );
+    if tree.join("usr/lib/quorate/bundled").exists() {
+        copyright += "
+Files: usr/lib/quorate/bundled/*
+Copyright: the authors of etcd
+License: Apache-2.0
+ The notices are in /usr/share/doc/quorate/etcd/.
+";
+    }
     put(&tree.join(format!("usr/share/doc/{name}/copyright")), copyright.as_bytes(), 0o644)?;
     open_directories(tree)?;
     let path = folder.join(format!("{name}_{version}_{arch}.deb"));

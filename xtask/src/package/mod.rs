@@ -1,5 +1,5 @@
 //! `cargo xtask package`: creates a Debian package and a tarball. They hold the agent, its service,
-//! shell completions, manual pages and an example. A second pair holds `quorate-book`.
+//! etcd, shell completions, manual pages and an example. A second pair holds `quorate-book`.
 
 mod book;
 mod deb;
@@ -25,6 +25,7 @@ use lab::ui::Ui;
   sudo apt install ./target/package/book/quorate-book_*.deb
 
 The programs are fully optimised, which takes much longer than `cargo build`. \
+The agent's packages bring the etcd of Debian sid, which enforces permissions. \
 With --agent, only the given programs are packaged. The package's version \
 number includes the time of the last commit. So apt treats a package from newer code as an \
 upgrade.")]
@@ -52,22 +53,25 @@ pub(crate) struct Args {
 /// Runs the command.
 pub(crate) fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     let ui = Ui::new(args.json, false);
-    if !args.portable {
-        return pack(args, ui);
-    }
     args.debian_image.select();
+    if !args.portable {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let etcd = runtime.block_on(image::bundled_etcd())?;
+        return pack(args, &etcd, ui);
+    }
     lab::interrupt::block_on(async move |_| {
+        let etcd = image::bundled_etcd().await?;
         let compiler = Compiler::start(&ui).await?;
         args.agent = Some(compiler.build("quorate", "dist").await?);
         if args.book_program.is_none() {
             args.book_program = Some(compiler.build("quorate-book", book::PROFILE).await?);
         }
-        pack(args, ui)
+        pack(args, &etcd, ui)
     })
 }
 
 /// Builds the programs that `args` does not name on this machine, and writes the packages.
-fn pack(args: Args, ui: Ui) -> anyhow::Result<ExitCode> {
+fn pack(args: Args, etcd: &[(PathBuf, &str, u32)], ui: Ui) -> anyhow::Result<ExitCode> {
     let builds_all = args.agent.is_none();
     let agent = match args.agent {
         Some(agent) => agent,
@@ -90,6 +94,10 @@ fn pack(args: Args, ui: Ui) -> anyhow::Result<ExitCode> {
     let work = tempfile::tempdir().context("cannot make a temporary directory")?;
     let tree = work.path().join(format!("quorate-{version}"));
     files::collect(&agent, &tree)?;
+    for (source, place, mode) in etcd {
+        let bytes = std::fs::read(source).with_context(|| source.display().to_string())?;
+        files::put(&tree.join(place), &bytes, *mode)?;
+    }
     let tarball = tarball(&tree, &folder)?;
     ui.line("tarball", &tarball.display().to_string());
     deb::add_service(&tree)?;

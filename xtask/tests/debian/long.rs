@@ -170,7 +170,8 @@ fn engine_join_keeps_applied_files_and_hides_its_token() {
     laptop.expect("quorate apply --label b=b /site ssh://h2", 0, "2 changed");
     laptop.expect("quorate apply /site ssh://h2", 5, "1 undo held");
     laptop.expect("quorate apply --apply-undos /site ssh://h2", 0, "1 changed");
-    laptop.sh("mkdir /q; cp --parents /usr/bin/quorate /q; tar -C / -I 'gzip -1' -cf /q.tgz q");
+    laptop.sh("mkdir /q; cp --parents /usr/bin/quorate /usr/lib/quorate/bundled/* /q");
+    laptop.sh("tar -C / -I 'gzip -1' -cf /q.tgz q");
     laptop.expect("quorate host add --init --cluster prod --package /q.tgz ssh://h2", 0, "created");
     assert_eq!(laptop.on("h2", "echo /etc/[ab]"), "/etc/a");
 

@@ -6,7 +6,8 @@ use crate::debian::support::{Nodes, Output, SERVER};
 
 /// Removes quorate and etcd, and lets `admin` log in with the key in `$1`.
 const BARE: &str = r#"
-rm -r /usr/bin/quorate /usr/lib/systemd/system/quorate.service /etc/quorate /usr/local/bin/etcd*
+rm -r /usr/bin/quorate /usr/lib/systemd/system/quorate.service /etc/quorate /usr/local/bin/etcd* \
+    /usr/lib/quorate
 apt-get -qq install openssh-server sudo >/dev/null 2>&1
 useradd -m admin; mkdir ~admin/.ssh; echo "$1" >~admin/.ssh/authorized_keys
 echo 'admin ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/admin

@@ -26,6 +26,8 @@ fn engine_server_gets_a_site_once_and_then_a_cluster() {
     assert_eq!(laptop.on("h2", traces), "/etc/key");
 
     laptop.expect("quorate host add --init --label role=db ssh://h2", 0, "created the cluster");
+    let status = laptop.expect("quorate cluster status", 0, "not restricted");
+    assert!(!status.contains("not protected"), "{status}");
     laptop.expect("quorate deploy --age-identity /key /site", 0, "converged");
     assert_eq!(laptop.sh("quorate events --on h2 | grep -c 'password.db'"), "1");
     laptop.expect(&format!("{apply} ssh://h2"), 3, "this host is in a cluster");

@@ -95,7 +95,7 @@ set_up() {
     echo edits >/srv/shop/conf
     unit shop.service '[Service]' 'ExecStart=sleep infinity'
     systemctl start shop
-    quorate init --ideal-cluster-size 1
+    quorate init --no-auth --ideal-cluster-size 1
 }
 
 adopt_and_tighten() {

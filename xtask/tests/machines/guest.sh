@@ -84,7 +84,7 @@ truncate -s 400M data.img
 
 trap lose_power EXIT
 boot
-guest 'mkfs.xfs -q /dev/vdb && mkdir /data && quorate init'
+guest 'mkfs.xfs -q /dev/vdb && mkdir /data && quorate init --no-auth'
 site 1 key
 guest 'quorate deploy site/ --wait 600'
 check 1

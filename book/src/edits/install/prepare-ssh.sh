@@ -6,6 +6,7 @@ set -eu
 case $(hostname) in
 h1 | h2 | h3)
     rm -r /usr/bin/quorate /usr/lib/systemd/system/quorate.service /etc/quorate /etc/default/quorate /usr/local/bin/etcd*
+    rm -rf /usr/lib/quorate
     apt-get -qq install openssh-server >/dev/null 2>&1
     ;;
 h4)

@@ -89,6 +89,8 @@ pub enum GraphSource {
 /// The cluster flags as given on the command line.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterSettings {
+    /// Whether the default URLs, and those without a scheme, use `https`.
+    pub prefers_tls: bool,
     /// `--seeds`: client URLs of a cluster to join.
     pub seeds: Vec<String>,
     /// `--client-urls`: where etcd serves clients; the default is loopback.

@@ -52,6 +52,8 @@ pub enum ProblemKind {
     Unpublished,
     /// The host has a wait with [`super::WaitReason::needs_operator`].
     OperatorNeeded,
+    /// The cluster could have authentication, but nobody has enabled or disabled it.
+    Unprotected,
     /// A rule or an export may not do what its author meant.
     ExportWarning,
     /// A resource works now, but it keeps failing or changing, or its last job has failed.
@@ -84,6 +86,8 @@ impl ProblemKind {
             Self::ProbeFailing => &[Status],
             // A rollback would not cure a full disk, and a job may be the cure.
             Self::OperatorNeeded => &[Status],
+            // The host itself works.
+            Self::Unprotected => &[Status],
             Self::ExportWarning | Self::ResourceWarning => &[],
         };
         purposes.contains(&purpose)
@@ -104,7 +108,7 @@ impl ProblemKind {
             | Self::ExpectationMissed
             | Self::Unpublished => Some(Problem::Exports),
             Self::OperatorNeeded => Some(Problem::Stuck),
-            Self::ExportWarning | Self::ResourceWarning => None,
+            Self::Unprotected | Self::ExportWarning | Self::ResourceWarning => None,
         }
     }
 }

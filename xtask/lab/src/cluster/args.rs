@@ -351,11 +351,20 @@ impl Up {
         Ok(())
     }
 
+    fn has_no_agents(&self) -> bool {
+        self.no_agents || self.agent_of_example() == Some(Agent::Manual)
+    }
+
+    /// The programs for the nodes.
+    pub(crate) fn given(&self) -> Given {
+        Given { bundles_etcd: self.has_no_agents(), ..self.shape.given.clone() }
+    }
+
     /// Builds the settings of the requested cluster from the arguments of `up`. `image` is a pair:
     /// the tag of the nodes' image, and the digest of the image's inputs.
     pub(crate) fn wanted(&self, cluster: &str, image: (&str, &str)) -> Wanted {
         let mut wanted = Wanted { persist: self.persist, ..self.shape.of_image(cluster, image) };
-        if self.no_agents || self.agent_of_example() == Some(Agent::Manual) {
+        if self.has_no_agents() {
             wanted.agent = Agent::Manual;
         } else if self.is_for_deploys() {
             wanted.agent = Agent::Switchable;

@@ -430,7 +430,7 @@ async fn bring_up(
         return plan(engine, global, up, ui).await.map(|_| false);
     }
     let lock = lock::lock(&global.name)?;
-    let mut image = image::prepare(engine, &up.shape.given, up.shape.debian().as_ref(), ui).await?;
+    let mut image = image::prepare(engine, &up.given(), up.shape.debian().as_ref(), ui).await?;
     let wanted = up.wanted(&global.name, (&image.tag, &image.key));
     let mut listed = nodes::up::sweep(engine, &wanted.cluster).await?;
     if !up.recreate && nodes::marker::restore_network(engine, &global.name, &listed, ui).await? {
@@ -518,7 +518,7 @@ fn print_made(view: &status::View, next: Option<&str>, global: &Global, ui: &Ui)
 /// Prints the steps of `up` without running them.
 async fn plan(engine: &Engine, global: &Global, up: &Up, ui: &Ui) -> anyhow::Result<ExitCode> {
     let listed = find::all(engine).await?;
-    let planned = image::planned(engine, &up.shape.given, up.shape.debian().as_ref(), ui).await?;
+    let planned = image::planned(engine, &up.given(), up.shape.debian().as_ref(), ui).await?;
     let (wanted, first) = match planned {
         Planned::Known(image) => (up.wanted(&global.name, (&image.tag, &image.key)), Vec::new()),
         Planned::Unknown(mut steps) => {

@@ -56,6 +56,22 @@ pub async fn etcd_of_release(suite: &str) -> anyhow::Result<PathBuf> {
     Ok(etcd)
 }
 
+/// The files that quorate's packages bring of an etcd that enforces permissions. Each has its place
+/// here, its path in a package, and its mode.
+///
+/// # Errors
+/// Fails if apt works neither here nor in a container.
+pub async fn bundled_etcd() -> anyhow::Result<[(PathBuf, &'static str, u32); 4]> {
+    let etcd = etcd_of_release(SUITES[SUITES.len() - 1]).await?;
+    let copyright = etcd.with_file_name("../share/doc/etcd-server/copyright");
+    Ok([
+        (copyright, "usr/share/doc/quorate/etcd/copyright", 0o644),
+        (crate::paths::root().join("LICENSE-APACHE"), "usr/share/doc/quorate/etcd/LICENSE", 0o644),
+        (etcd.with_file_name("etcdutl"), "usr/lib/quorate/bundled/etcdutl", 0o755),
+        (etcd, "usr/lib/quorate/bundled/etcd", 0o755),
+    ])
+}
+
 /// Packs the newest etcd like a release of its makers, and returns the path of the archive.
 ///
 /// # Errors

@@ -41,7 +41,7 @@ pub(crate) use apt::Purpose;
 pub(crate) use archive::{IMAGE_KEY, LABELS};
 pub use debian::{Debian, package_name, system as debian_system};
 pub use elf::{c_library, cut};
-pub use fetch::{SUITES, arch, etcd_archive, etcd_of_release};
+pub use fetch::{SUITES, arch, bundled_etcd, etcd_archive, etcd_of_release};
 pub use sources::{Given, RELEASE_VARIABLE};
 pub use tools::tools;
 
@@ -215,7 +215,7 @@ pub async fn prepare(
             agent::build().await?
         }
     };
-    let given = Given { agent: Some(agent), ..programs };
+    let given = Given { agent: Some(agent), bundles_etcd: given.bundles_etcd, ..programs };
     if let Some(debian) = debian {
         return debian::prepare(debian, given);
     }

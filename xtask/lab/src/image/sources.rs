@@ -31,6 +31,9 @@ pub struct Given {
     pub agent: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) debian_image: DebianImage,
+    /// Whether Debian nodes also get the etcd of quorate's package, which `quorate init` needs.
+    #[arg(skip)]
+    pub(crate) bundles_etcd: bool,
 }
 
 impl Given {
@@ -43,6 +46,7 @@ impl Given {
             busybox: path("QUORATE_BUSYBOX"),
             agent: path("QUORATE_AGENT"),
             debian_image: DebianImage::default(),
+            bundles_etcd: false,
         }
     }
 }

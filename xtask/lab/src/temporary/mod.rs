@@ -359,7 +359,8 @@ async fn make(
     let (image, image_key) = match machines {
         Some(machines) => (machines.image.clone(), machines.image.clone()),
         None => {
-            let given = Given::from_environment();
+            let bundles_etcd = spec.agent == Agent::Manual;
+            let given = Given { bundles_etcd, ..Given::from_environment() };
             let mut image = stop.race(image::prepare(&engine, &given, debian, &ui)).await?;
             stop.race(image::ensure(&engine, &mut image, &ui)).await?;
             (image.tag, image.key)

@@ -11,7 +11,10 @@ use std::time::Duration;
 use etcd_client::{
     Client, Error, Permission, PermissionType, RoleRevokePermissionOptions, UserAddOptions,
 };
+use futures_util::future::{join_all, select_ok};
 
+use super::process::Program;
+use super::rpc::Rpc;
 use crate::address::Url;
 use crate::etcd::users::{self, AuthRecord, ROOT, Right, SHARED, Slot};
 use crate::etcd_store::{Access, Cause, ChannelOptions, RequestError};
@@ -158,10 +161,13 @@ impl Operator {
         for name in outsiders(&agent).await?.iter().filter(|it| names::of_reader(it).is_some()) {
             expel::revoke(&agent, name).await?;
         }
+        let was_on = record(&agent).await?.is_some_and(|record| record.on);
         tell(&agent, false, BTreeSet::new()).await?;
         let mut client = client(&agent).await?;
         client.auth_disable().await.map(drop).map_err(|why| why.to_string())?;
-        tracing::warn!("etcd authentication disabled");
+        if was_on {
+            tracing::warn!("etcd authentication disabled");
+        }
         Ok(())
     }
 
@@ -201,6 +207,44 @@ pub(in crate::runtime) async fn expect(agent: &Context, host: &str) -> Result<()
         Some(record) if record.on => admit(&mut client(agent).await?, host, None).await,
         _ => Ok(()),
     }
+}
+
+/// Says why a host with this etcd must not become a member: it would let every host bypass the
+/// permissions that all members enforce today. `None` also if no member at `urls` answers.
+pub(in crate::runtime) async fn would_weaken(
+    rpc: &Rpc,
+    urls: &[String],
+    etcd: &Program,
+) -> Option<String> {
+    if etcd.version.enforces_permissions() {
+        return None;
+    }
+    let ask = |url: &String| {
+        let url = url.clone();
+        Box::pin(
+            async move { rpc.members(&url).await.map(|(_, members)| (url, members)).ok_or(()) },
+        )
+    };
+    let asked = Vec::from_iter(urls.iter().filter(|url| url.starts_with("https://")).map(ask));
+    if asked.is_empty() {
+        return None;
+    }
+    let ((url, members), _) = select_ok(asked).await.ok()?;
+
+    let mut client = rpc.client(&url).await?;
+    let answer = tokio::time::timeout(PATIENCE, client.get(users::key(), None)).await.ok()?.ok()?;
+    keys::read::<AuthRecord>(answer.kvs().first()?.value()).filter(|record| record.on)?;
+
+    let probes =
+        members.iter().filter_map(|member| member.client.first()).map(|url| rpc.probe(url));
+    let mut versions = join_all(probes).await.into_iter().filter_map(|status| status?.version);
+    versions.all(|version| version.enforces_permissions()).then(|| {
+        format!(
+            "its etcd {} would let hosts bypass their permissions (CVE-2026-33343), so it stays a \
+             client until it has a newer one",
+            etcd.version
+        )
+    })
 }
 
 fn obstacle(agent: &Context) -> Option<String> {

@@ -162,6 +162,21 @@ pub(crate) async fn volunteer(agent: &Context, since: u64, not_before: u64) -> N
             continue;
         };
         let Some(held) = held else { continue };
+        // The cluster may not have answered when the agent started. The next start makes it a
+        // client.
+        if let Some(etcd) = &agent.etcd.program
+            && agent.folder.identity().phase == Phase::None
+            && Box::pin(crate::runtime::etcd::users::would_weaken(
+                &agent.rpc,
+                &agent.endpoints.urls(),
+                etcd,
+            ))
+            .await
+            .is_some()
+        {
+            drop(agent.orders.send(crate::runtime::AgentOrder::Restart).await);
+            std::future::pending::<()>().await;
+        }
         let offer = VolunteerRecord {
             v: keys::VERSION,
             instance: agent.instance.clone(),

@@ -18,7 +18,7 @@ use self::contact::{Contacted, KnownHosts};
 use self::delay::Delay;
 use self::listen::ListenUrls;
 use super::etcd::rpc::Rpc;
-use super::etcd::{old_entries, process, snapshots};
+use super::etcd::{old_entries, process, snapshots, users};
 use super::membership::{self, steps};
 use super::name_claim::{self, ClaimError};
 use super::tasks::Tasks;
@@ -131,7 +131,17 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
             .or_else(|| old_entries::obstacle(&folder, program))
     {
         tracing::warn!("{why}. For now, this host acts as a client and does not run etcd");
-        (server, listen) = (Server::TooNew(why), Listen::default());
+        (server, listen) = (Server::Unfit(why), Listen::default());
+        first = startup::decide(StartFacts { server: startup::Server::Nowhere, ..facts });
+    }
+    if first == Start::Seek
+        && identity.phase == Phase::None
+        && contact.led
+        && let Server::Etcd(program) = &server
+        && let Some(why) = users::would_weaken(&rpc, &known.all, program).await
+    {
+        tracing::warn!("this host cannot be a voter: {why}");
+        (server, listen) = (Server::Unfit(why), Listen::default());
         first = startup::decide(StartFacts { server: startup::Server::Nowhere, ..facts });
     }
     tracing::debug!(%facts, "checked the state of this host at startup");
@@ -278,8 +288,9 @@ enum Server {
     Never,
     /// The host has no usable etcd program. The string says why.
     Nowhere(String),
-    /// The installed etcd is too new for this host's data. The text says how to upgrade the data.
-    TooNew(String),
+    /// The installed etcd is too new for this host's data, or too old for its cluster. The text
+    /// says what to do.
+    Unfit(String),
 }
 
 impl Server {
@@ -288,7 +299,7 @@ impl Server {
         match self {
             Server::Etcd(_) => startup::Server::Etcd,
             Server::Never => startup::Server::Never,
-            Server::Nowhere(_) | Server::TooNew(_) => startup::Server::Nowhere,
+            Server::Nowhere(_) | Server::Unfit(_) => startup::Server::Nowhere,
         }
     }
 
@@ -338,7 +349,7 @@ fn addresses(config: &Config) -> Result<Addresses, StartError> {
         advertise_peer: &config.flags.advertise_server_urls,
         seeds: &config.flags.seeds,
         insecure: config.flags.insecure_network,
-        asks_for_tls: config.flags.tls.asks_for_tls(),
+        asks_for_tls: config.flags.tls.asks_for_tls().or(config.flags.prefers_tls.then_some("TLS")),
     };
     match config.flags.no_server {
         true => address::choose_client(typed),
@@ -367,7 +378,7 @@ fn refuse(
         Start::RefuseNoSeeds => Err(StartError::NoSeeds),
         Start::RefuseNoEtcd => {
             let why = match server {
-                Server::Nowhere(why) | Server::TooNew(why) => why.clone(),
+                Server::Nowhere(why) | Server::Unfit(why) => why.clone(),
                 _ => String::new(),
             };
             Err(StartError::NoEtcd { why })
@@ -398,7 +409,7 @@ fn agent(
         Server::Etcd(program) => (Some(program), None),
         Server::Never => (None, None),
         Server::Nowhere(why) => (None, Some(StartError::NoEtcd { why }.to_string())),
-        Server::TooNew(why) => (None, Some(why)),
+        Server::Unfit(why) => (None, Some(why)),
     };
     let identity = folder.identity();
     let mut status = ClusterStatus::new(Role::Starting, &identity.instance);

@@ -9,6 +9,7 @@ use crate::tls::TlsFlags;
 pub(crate) fn render(settings: &ClusterSettings) -> Vec<String> {
     // This pattern has no `..`, so the compiler reports any new option that is missing here.
     let ClusterSettings {
+        prefers_tls: _,
         seeds,
         client_urls,
         server_urls,

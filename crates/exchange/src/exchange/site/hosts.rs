@@ -27,6 +27,8 @@ pub struct Site {
     /// The store revision at which etcd began to authenticate all writers. `None` if authentication
     /// is off.
     pub proved: Option<i64>,
+    /// Whether the store is known to have no record that enables or disables authentication.
+    pub lacks_auth_choice: bool,
 }
 
 impl Site {
@@ -131,6 +133,7 @@ impl SiteRecords {
             policy: policy.map_or(Policy::Absent, |entry| Policy::decode(&entry.value)),
             hosts: self.entries.iter().filter_map(host).collect(),
             proved: None,
+            lacks_auth_choice: false,
         }
     }
 }

@@ -1,5 +1,5 @@
 //! Gets a join token from a running node. A command uses the same token for all nodes that it
-//! creates.
+//! creates. Also makes the choice about authentication for a new cluster.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -17,6 +17,8 @@ use crate::project::{AGENT_PATH, STATE};
 /// The shortest pause between two attempts to get a join token. Polling is necessary, because the
 /// toolkit is not notified when a node is ready.
 const ASK_EVERY: Duration = Duration::from_millis(50);
+/// How long the first agent of a cluster may take to accept a request.
+const FIRST_ANSWER: Duration = Duration::from_secs(20);
 /// How long the token is valid. `cluster up` never takes this long.
 const GOOD: &str = "1h";
 
@@ -59,6 +61,20 @@ pub(crate) async fn from(
     }
     let text = format!("no node can create a join token for the new nodes: {last}");
     Err(Exit::error(Exit::TIMED_OUT, text))
+}
+
+/// Says that a new cluster does without authentication, so that its status reports no problem. If
+/// the agent in `node` does not answer, the problem remains, and names the command.
+pub(crate) async fn decline_authentication(engine: &Engine, node: &str) {
+    let words = [AGENT_PATH, "cluster", "auth", "disable", "--prefix", STATE];
+    let begun = Instant::now();
+    while begun.elapsed() < FIRST_ANSWER {
+        let request = ExecRequest { argv: words.map(str::to_owned).to_vec(), env: Vec::new() };
+        match engine.exec(node, request).await {
+            Ok((0, _)) | Err(_) => return,
+            Ok(_) => sleep(ASK_EVERY).await,
+        }
+    }
 }
 
 /// If each of these containers has exited with an error, says how the last one did.

@@ -237,6 +237,12 @@ impl<'a> Run<'a> {
         let founded = self.manner.goal == Goal::All
             && voters.iter().any(|step| matches!(step, Step::Make(_)));
         self.nodes(&voters, &place, listed, steps, &phase).await?;
+        let ours = listed.of(&self.wanted.cluster);
+        if self.wanted.agent.has_tls() && ours.nodes().is_empty() && ours.stored().0.is_empty() {
+            let first = names::container(&self.wanted.cluster, &names::node(1));
+            let decline = token::decline_authentication(self.engine, &first);
+            self.stop.race(decline.map(anyhow::Ok)).await?;
+        }
         if let Some(wait) = self.manner.wait
             && founded
             && !spares.is_empty()
@@ -262,7 +268,6 @@ impl<'a> Run<'a> {
             None => None,
         };
         self.check()?;
-        let ours = listed.of(&self.wanted.cluster);
         if !ours.finished() {
             self.marker(&place).await?;
         } else if self.wanted.lease == Lease::Keep {

@@ -124,7 +124,8 @@ pub async fn system() -> anyhow::Result<PathBuf> {
 /// Computes the key of the image. Downloads nothing.
 pub(super) fn prepare(debian: &Debian, given: Given) -> anyhow::Result<Prepared> {
     let programs = plain::key(&given)?;
-    let key = archive::key(format!("{programs}{}", debian.recipe()).as_bytes());
+    let bundled = if given.bundles_etcd { " with etcd" } else { "" };
+    let key = archive::key(format!("{programs}{}{bundled}", debian.recipe()).as_bytes());
     let tag = format!("{DEBIAN_IMAGE}:{key}");
     Ok(Prepared { key, tag, given, archive: None, debian: Some(debian.clone()) })
 }
@@ -158,10 +159,23 @@ pub(super) async fn load(
     let system = downloads::system(ui).await?;
     let repository = downloads::repository(&system, &debian.offered(), ui).await?;
     let given = image.given.clone();
+    let mut bundled = Entries::new();
+    if given.bundles_etcd {
+        for (source, place, mode) in fetch::bundled_etcd().await? {
+            // A node needs only the programs.
+            if place.starts_with("usr/lib/") {
+                bundled.insert(place.to_owned(), Entry::File(mode, read(&source)?));
+            }
+        }
+    }
     let key = image.key.clone();
     let tags = [image.tag.clone()];
     let archive = tokio::task::spawn_blocking(move || {
-        let layers = vec![read(&system)?, read(&repository)?, layer::tar(&top_layer(&given)?)?];
+        let mut layers = vec![read(&system)?, read(&repository)?];
+        if !bundled.is_empty() {
+            layers.push(layer::tar(&with_parents(bundled))?);
+        }
+        layers.push(layer::tar(&top_layer(&given)?)?);
         archive::pack_layers(layers, &RUNTIME, fetch::arch(), &key, &tags)
     });
     engine.load_image(archive.await??).await?;

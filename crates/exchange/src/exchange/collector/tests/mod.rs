@@ -138,7 +138,7 @@ impl Try {
 
     fn site(&self) -> Arc<Site> {
         let (hosts, policy) = (self.hosts.clone(), self.policy.clone());
-        Arc::new(Site { complete: true, hosts, policy, proved: self.proved })
+        Arc::new(Site { complete: true, hosts, policy, proved: self.proved, ..Site::default() })
     }
 
     /// Creates a collector, runs one step on all exports of this test, and returns the result.
