@@ -3,7 +3,8 @@
 //!
 //! A new deploy starts with a trial: after applying it, the host must still reach its cluster. The
 //! new deploy replaces the previous one in the state directory only after it passes the trial. If
-//! the trial fails, the host returns to the previous deploy, or to none.
+//! the trial fails, the host returns to the previous deploy, or to none. If contact returns only
+//! long after that, the deploy was not the cause, and gets one more trial.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,6 +16,7 @@ use tokio::time::Instant;
 
 use super::reader::{DeployTrouble, Reader};
 use super::selection::{Choice, PostponedDeploy, Selection, UndoneDeploy};
+use super::trial::Contact;
 use super::{Activity, DeployEvent, InForce, Prepared, record, trial};
 use quorate_base::deadline::until;
 use quorate_base::events::Action;
@@ -69,6 +71,10 @@ struct FollowerState {
     wanted: Option<RunningDeploy>,
     loading: Option<BoxFuture<'static, Result<Prepared, DeployTrouble>>>,
     trial: Option<BoxFuture<'static, bool>>,
+    /// Gives the deploy that the host has abandoned last, if it turns out to be innocent.
+    appeal: Option<BoxFuture<'static, Option<RunningDeploy>>>,
+    /// The deploy that has had its second trial.
+    retried: Option<RunningDeploy>,
     /// A starting agent waits for the store until this time. After this time, the agent falls back
     /// to the saved deploy in its state directory. The field becomes `None` at that point, or
     /// earlier if the agent gets a graph.
@@ -109,6 +115,8 @@ impl Follower {
             fallback: Some(Instant::now() + PATIENCE),
             ..FollowerState::default()
         };
+        let (store, host) = (self.reader.store.clone(), self.reader.host.clone());
+        let contact = Contact { store, host, cluster: cluster.clone() };
         while !self.events.is_closed() {
             tokio::select! {
                 // The order of the branches matters. Suppose the agent switches from deploy 4 to
@@ -116,13 +124,16 @@ impl Follower {
                 // because it cancels that trial. Otherwise, deploy 5 would be saved or abandoned
                 // based on the result for deploy 4.
                 biased;
-                Ok(()) = self.in_force.changed() => self.graph_changed(&mut state).await,
+                Ok(()) = self.in_force.changed() => self.graph_changed(&mut state, &contact).await,
                 Ok(()) = self.accepted.changed() => state.selection.accept_store(),
                 Ok(()) = self.pause.changed() => state.is_resuming = self.pause.borrow().is_none(),
                 loaded = finished(&mut state.loading) => self.loaded(&mut state, loaded).await,
                 passed = finished(&mut state.trial) => match passed {
                     true => self.save(&mut state).await,
-                    false => self.abandon(&mut state).await,
+                    false => self.abandon(&mut state, &contact).await,
+                },
+                innocent = finished(&mut state.appeal) => if let Some(deploy) = innocent {
+                    self.retry(&mut state, deploy).await;
                 },
                 () = until(state.fallback) => self.fall_back(&mut state).await,
                 // A blocked host will not hear from the store soon, so it need not wait for it.
@@ -259,7 +270,7 @@ impl Follower {
     /// Handles the agent's switch to another deploy. Starts a trial, which checks that the host
     /// still reaches its cluster. A deploy that needs no trial is saved to the state directory
     /// immediately.
-    async fn graph_changed(&mut self, state: &mut FollowerState) {
+    async fn graph_changed(&mut self, state: &mut FollowerState, contact: &Contact) {
         let InForce::Deploy(deploy, inputs) = self.in_force.borrow_and_update().clone() else {
             // The agent has no graph, because it rejected the first deploy after startup. The state
             // directory may hold a deploy from before the restart. Fall back to that deploy now.
@@ -272,7 +283,7 @@ impl Follower {
         let saved = self.saved.borrow().clone();
         let limit = state.selection.trial_limit(saved.as_ref());
         state.trial = deploy.zip(limit).map(|(deploy, limit)| {
-            trial::passes(self.reader.store.clone(), deploy, self.activity.clone(), limit).boxed()
+            trial::passes(contact.clone(), deploy, self.activity.clone(), limit).boxed()
         });
         if state.trial.is_none() {
             self.save(state).await;
@@ -293,9 +304,10 @@ impl Follower {
     /// Reverts to the previous deploy. The running deploy has failed its trial: the host could not
     /// reach the cluster after applying that deploy. The state directory still holds the previous
     /// deploy. This host will not apply the failed deploy again.
-    async fn abandon(&self, state: &mut FollowerState) {
+    async fn abandon(&self, state: &mut FollowerState, contact: &Contact) {
         let Some(deploy) = state.selection.running.clone() else { return };
         let (id, saved) = (deploy.id, self.saved.borrow().clone());
+        let limit = state.selection.trial_limit(saved.as_ref()).unwrap_or_default();
         let previous = match saved {
             Some(_) => self.reader.stored(saved).await,
             None => self.reader.load(None, None).await.ok(),
@@ -319,10 +331,23 @@ impl Follower {
         // the store answers again. To prepare for that case, start waiting for an answer from the
         // store now. The wait has no time limit. If the revert succeeds, `graph_changed` cancels
         // this wait.
-        let answer = trial::answer(self.reader.store.clone(), id);
-        state.trial = Some(Box::pin(answer.map(|()| true)));
+        state.trial = Some(Box::pin(contact.clone().answer(id).map(|()| true)));
+        if state.retried.as_ref() != Some(&deploy) {
+            let (way, deploy) = ((id, previous.deploy.clone()), deploy.clone());
+            let verdict = trial::was_innocent(contact.clone(), way, self.activity.clone(), limit);
+            state.appeal = Some(Box::pin(verdict.map(|is_innocent| is_innocent.then_some(deploy))));
+        }
         self.reader.save(move |disk| disk.abandon(deploy)).await;
         self.send(state, Prepared { is_cut_off: true, ..previous }).await;
+    }
+
+    /// Lets the host apply an abandoned deploy once more, if the store still wants it.
+    async fn retry(&self, state: &mut FollowerState, deploy: RunningDeploy) {
+        tracing::info!(id = deploy.id, "the outage has outlasted the deploy; trying it again");
+        state.selection.pardon(&deploy);
+        state.loading = None;
+        state.retried = Some(deploy.clone());
+        self.reader.save(move |disk| disk.pardon(&deploy)).await;
     }
 
     /// Provides a fallback for an agent that has no graph yet. Loads the deploy that is saved in

@@ -96,7 +96,7 @@ pub(super) enum InForce {
 enum Activity {
     Busy,
     /// No resource of this deploy is running or pending.
-    Idle(RunningDeploy),
+    Idle(Option<RunningDeploy>),
 }
 
 /// An event for the agent's loop.
@@ -259,8 +259,7 @@ impl DeployFollower {
     /// waits until they have run, or until a time limit expires. Then the task checks that the
     /// cluster is still reachable.
     pub(super) fn report_activity(&self, running: Option<&RunningDeploy>, is_idle: bool) {
-        let idle = running.filter(|_| is_idle && !self.has_saved(running));
-        let now = idle.cloned().map_or(Activity::Busy, Activity::Idle);
+        let now = if is_idle { Activity::Idle(running.cloned()) } else { Activity::Busy };
         self.activity.send_if_modified(|before| std::mem::replace(before, now.clone()) != now);
     }
 

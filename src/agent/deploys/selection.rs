@@ -148,6 +148,14 @@ impl Selection {
         }
     }
 
+    /// Takes back the verdict on an abandoned deploy, which the agent has got as a rejected one.
+    pub fn pardon(&mut self, deploy: &RunningDeploy) {
+        self.abandoned.retain(|other| other != deploy);
+        if self.sent.as_ref().is_some_and(|sent| sent.as_ref() == Some(deploy)) {
+            self.sent = Some(self.running.clone());
+        }
+    }
+
     /// Notes the deploy that the agent has applied.
     pub fn set_running(&mut self, deploy: Option<RunningDeploy>) {
         // A substitute makes the agent forget the deploy that it has rejected. It must get that

@@ -216,6 +216,11 @@ pub trait Store: Send + Sync {
     async fn refresh(&self, lease: LeaseId) -> Result<(), StoreError>;
     /// Ends the lease and deletes its keys, all in one revision.
     async fn revoke(&self, lease: LeaseId) -> Result<(), StoreError>;
+    /// Whether a server answers over a new connection. It is one of `urls`, or any server if that
+    /// list is empty.
+    async fn accepts_connection(&self, _urls: &[String]) -> bool {
+        true
+    }
     /// Whether leases need regular refreshing to stay alive. In the store of a standalone agent,
     /// leases never expire.
     fn leases_expire(&self) -> bool {

@@ -62,6 +62,10 @@ impl Store for ReadOnlyStore {
         self.reject()
     }
 
+    async fn accepts_connection(&self, urls: &[String]) -> bool {
+        self.store.accepts_connection(urls).await
+    }
+
     fn leases_expire(&self) -> bool {
         self.store.leases_expire()
     }

@@ -11,7 +11,9 @@ use etcd_client::{
     Client, Compare as EtcdCompare, CompareOp, Error as EtcdError, GetOptions, KeyValue,
     PutOptions, ResponseHeader, Txn as EtcdTxn, TxnOp, TxnOpResponse,
 };
+use futures_util::StreamExt as _;
 use futures_util::future::try_join_all;
+use futures_util::stream::FuturesUnordered;
 use tokio::sync::{SemaphorePermit, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -56,6 +58,8 @@ const PAGE_BYTES: usize = 2 << 20;
 /// After this time, a call makes no further attempt. This is longer than the time needed to detect
 /// a failed leader and elect a new one.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// The least time that a new connection gets for its handshake and its first read.
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(5);
 /// How many attempts of a call have the usual time limit. During an election, a member can block a
 /// write for 7 s, and these attempts reach the new leader sooner. For each later attempt, the limit
 /// doubles, in case only this request is slow.
@@ -401,6 +405,25 @@ impl Store for EtcdStore {
 
     async fn changed(&self, prefix: &str, since: i64) -> Result<Snapshot, StoreError> {
         self.pages(prefix, GetOptions::new().with_min_mod_revision(since), 0).await
+    }
+
+    async fn accepts_connection(&self, urls: &[String]) -> bool {
+        let urls = if urls.is_empty() { self.endpoints.urls() } else { urls.to_vec() };
+        let limit = self.endpoints.access.limit().max(CONNECTION_TIMEOUT);
+        let ask = async |url: String| {
+            let client =
+                self.endpoints.access.connect(&url, ChannelOptions::default(), limit).await;
+            let Ok(mut client) = client else { return false };
+            matches!(read_cluster_key(&mut client, GetOptions::new(), limit).await, Some(Ok(_)))
+        };
+        // A member that drops all packets must not use up the caller's time.
+        let mut answers = FuturesUnordered::from_iter(urls.into_iter().map(ask));
+        while let Some(has_answered) = answers.next().await {
+            if has_answered {
+                return true;
+            }
+        }
+        false
     }
 
     fn identity(&self) -> Option<u64> {
