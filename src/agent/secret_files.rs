@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use quorate_base::ident::HostName;
 use quorate_exchange::exchange::{Content, Exports};
 use quorate_resources::graph::{Graph, Origin, Vertex};
+use quorate_resources::kind::private;
 use quorate_resources::kind::puppet::{PUPPET, SENSITIVE};
 use quorate_site::expand::SecretHolders;
 
@@ -21,6 +22,7 @@ pub(super) fn may_hold_secret(
     sealing: &BTreeSet<HostName>,
 ) -> bool {
     match &vertex.origin {
+        _ if private::is_marked(&vertex.fields) => true,
         // A rule can rename and join exports, so each sealed export of these hosts counts.
         Origin::Collected { from, .. } => {
             holders.is_some_and(|it| it.has_rule) || from.iter().any(|host| sealing.contains(host))

@@ -16,6 +16,7 @@ use super::request::{CommandError, print};
 use crate::agent::{self, Settings};
 use crate::colour::Tone;
 use crate::fleet::connection::block_on;
+use crate::fleet::deploy::secrets::refuse_flawed;
 use crate::fleet::deploy::source::{self, Source};
 use crate::fleet::once::{self, Choices};
 use crate::fleet::progress::{interruptible, result_line};
@@ -25,7 +26,7 @@ use crate::stderr::tell;
 use quorate_base::diag::Sources;
 use quorate_base::facts::Facts;
 use quorate_base::ident::{HostName, shown};
-use quorate_base::secrets::age;
+use quorate_base::secrets::age::{self, SecretFlaw};
 use quorate_cluster::tls::Secret;
 use quorate_exchange::questions::Decision;
 use quorate_resources::graph::Program;
@@ -324,6 +325,9 @@ impl Args {
             let text = text.map_err(CommandError::of(format!("decrypt {}", secret.path)))?;
             texts.insert(secret.path.clone(), Secret::new(text));
         }
+        if let Some(site) = site {
+            refuse_flawed(site, &|secret| SecretFlaw::of(texts.get(&secret.path)?.expose()))?;
+        }
         Ok(texts)
     }
 }
@@ -339,7 +343,8 @@ pub(super) fn program_with_sources(
     Listed { me, facts }: &Listed,
 ) -> Result<(Program, Arc<Sources>), CommandError> {
     let file = check::graph_file(site, Some(&me.host));
-    let checked = check::program(&file, || Ok(Listed { me: me.clone(), facts: facts.clone() }));
+    let checked =
+        check::program_to_apply(&file, || Ok(Listed { me: me.clone(), facts: facts.clone() }));
     let (program, sources) =
         checked.map_err(|error| error.or_say(format!("the site has mistakes for {}", me.host)))?;
     Ok((Program::clone(&program.on_host(me)), sources))

@@ -22,6 +22,7 @@ use crate::stderr::tell;
 use quorate_base::diag::{self, Diagnostic, Severity, Sources};
 use quorate_base::facts::Facts;
 use quorate_base::ident::{HostName, counted};
+use quorate_base::secrets::age::SecretFlaw;
 use quorate_exchange::deploy::SITE_FILE;
 use quorate_resources::graph::{self, Program};
 use quorate_resources::kind::file::template;
@@ -144,6 +145,7 @@ fn check_all(args: &Args, file: &Path) -> Result<Vec<(String, Findings)>, String
             &found,
         );
     }
+    findings.refuse_mistakes();
     let mut all = vec![(file.display().to_string(), findings)];
     if let Some(path) = &args.collect {
         let (name, text, mut findings) =
@@ -188,13 +190,15 @@ fn check_site<'h>(
 ) {
     // A role that this file does not use may belong to the graph file of another host.
     let is_alone = path.parent().is_some_and(|folder| graph_files(&folder.join(".")).len() == 1);
-    let roles = if is_alone { Roles::All } else { Roles::Used };
+    let roles = if is_alone { Roles::All } else { Roles::Reviewed };
     let reading = read_site(path, text, roles, AskedPaths::default());
     findings.add(None, &reading.sources, &reading.findings);
     let (Some(source), memo) = (reading.source, &mut Memo::default()) else { return };
     if !source.export_mistakes().is_empty() {
         return findings.add(None, &reading.sources, source.export_mistakes());
     }
+    let empty = source.secret_mistakes(&|secret| SecretFlaw::of_encrypted(&secret.encrypted));
+    findings.add(None, &reading.sources, &empty);
     let hosts: Vec<&Listed> = hosts.collect();
     if source.has_rule() {
         findings.add(None, &reading.sources, &deadlocks::of_site(&source, &hosts, is_alone));
@@ -318,6 +322,24 @@ pub(super) fn program(
     path: &Path,
     host: impl FnOnce() -> Result<Listed, String>,
 ) -> Result<(Program, Arc<Sources>), CommandError> {
+    read_program(path, host, |_| {})
+}
+
+/// Like [`program`], but a mistake is an error.
+pub(super) fn program_to_apply(
+    path: &Path,
+    host: impl FnOnce() -> Result<Listed, String>,
+) -> Result<(Program, Arc<Sources>), CommandError> {
+    read_program(path, host, |findings| {
+        diag::refuse_mistakes(findings);
+    })
+}
+
+fn read_program(
+    path: &Path,
+    host: impl FnOnce() -> Result<Listed, String>,
+    judge: fn(&mut [Diagnostic]),
+) -> Result<(Program, Arc<Sources>), CommandError> {
     let path = &graph_file(path, None);
     let name = path.display().to_string();
     let text = if crate::fleet::paths::is_program(path) {
@@ -325,7 +347,7 @@ pub(super) fn program(
     } else {
         Some(read_graph(path).map_err(CommandError::failed)?)
     };
-    let (program, findings, sources) = if text.as_deref().is_none_or(expand::is_site) {
+    let (program, mut findings, sources) = if text.as_deref().is_none_or(expand::is_site) {
         let mut reading = read_source(path, text).map_err(CommandError::failed)?;
         let mut program = None;
         if let Some(source) = &reading.source {
@@ -340,6 +362,7 @@ pub(super) fn program(
         let (program, findings) = read::check(path, &text);
         (program, findings, Arc::new(Sources::of(&name, text)))
     };
+    judge(&mut findings);
     let errors = print_in(&name, &sources, &findings);
     program
         .filter(|_| errors == 0)
@@ -350,7 +373,7 @@ pub(super) fn program(
 /// Compiles the site whose graph file has this text. Without one, `path` is a program in mcl.
 pub(super) fn read_source(path: &Path, text: Option<String>) -> Result<expand::Reading, String> {
     match text {
-        Some(text) => Ok(read_site(path, text, Roles::Used, AskedPaths::default())),
+        Some(text) => Ok(read_site(path, text, Roles::Reviewed, AskedPaths::default())),
         None => read_mcl(path, AskedPaths::default()),
     }
 }
@@ -374,7 +397,7 @@ fn finding_json(finding: &Finding) -> serde_json::Value {
     let one = finding.shown();
     let severity = match one.severity {
         Severity::Error => "error",
-        Severity::Warning => "warning",
+        Severity::Mistake | Severity::Warning => "warning",
     };
     let mut json = json!({
         "file": finding.file(), "severity": severity,

@@ -118,8 +118,8 @@ impl NodeFlags {
 pub(super) struct Bundle<'a> {
     flags: &'a NodeFlags,
     nodes: &'a [Listed],
-    /// The content of each file, and whether it is executable.
-    files: BTreeMap<String, (Vec<u8>, bool)>,
+    /// The content of each file, and its permissions.
+    files: BTreeMap<String, (Vec<u8>, u32)>,
     /// Each package, with the file and the line that name it.
     packages: BTreeMap<String, String>,
     secrets: BTreeSet<String>,
@@ -163,7 +163,7 @@ impl<'a> Bundle<'a> {
         let directory = &source.directory;
         for file in directory.paths() {
             let bytes = directory.read(file).unwrap_or_default().to_vec();
-            self.files.insert(format!("{name}/{file}"), (bytes, directory.is_executable(file)));
+            self.files.insert(format!("{name}/{file}"), (bytes, directory.mode(file)));
         }
 
         let sites = source.sites();
@@ -184,7 +184,7 @@ impl<'a> Bundle<'a> {
                 }
                 None => format!("dummy-{}", secret.variable).into_bytes(),
             };
-            self.files.insert(format!("secrets/{name}/{}", secret.path), (text, false));
+            self.files.insert(format!("secrets/{name}/{}", secret.path), (text, 0o644));
             self.secrets.insert(secret.variable.clone());
         }
 
@@ -232,10 +232,10 @@ impl<'a> Bundle<'a> {
 
     fn append_files(&self, start: Vec<u8>) -> io::Result<Vec<u8>> {
         let mut archive = tar::Builder::new(start);
-        for (path, (bytes, is_executable)) in &self.files {
+        for (path, (bytes, mode)) in &self.files {
             let mut header = tar::Header::new_gnu();
             header.set_size(bytes.len() as u64);
-            header.set_mode(if *is_executable { 0o755 } else { 0o644 });
+            header.set_mode(*mode);
             archive.append_data(&mut header, path, &bytes[..])?;
         }
         archive.into_inner()

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use serde::Serialize;
 
 use crate::colour::Palette;
-use quorate_base::diag::{Diagnostic, Sources};
+use quorate_base::diag::{self, Diagnostic, Sources};
 use quorate_base::ident::HostName;
 use quorate_base::spec::Value;
 use quorate_resources::graph::ResourceSpec;
@@ -81,6 +81,11 @@ impl Findings {
             let hosts = &mut self.all[at].hosts;
             hosts.extend(host.map(HostName::to_string).filter(|name| hosts.last() != Some(name)));
         }
+    }
+
+    /// Makes each mistake an error. Call this for files that no host runs yet.
+    pub(crate) fn refuse_mistakes(&mut self) {
+        diag::refuse_mistakes(self.all.iter_mut().map(|finding| &mut finding.diagnostic));
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Finding> {

@@ -88,8 +88,7 @@ fn unpack(directory: &Directory, root: &Path) -> io::Result<()> {
             continue;
         }
         fs::write(&path, directory.read(name).unwrap_or_default())?;
-        let mode = if directory.is_executable(name) { 0o755 } else { 0o644 };
-        fs::set_permissions(path, fs::Permissions::from_mode(mode))?;
+        fs::set_permissions(path, fs::Permissions::from_mode(directory.mode(name)))?;
     }
     Ok(())
 }

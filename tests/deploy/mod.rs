@@ -25,6 +25,7 @@ mod moving;
 mod new_hosts;
 mod order;
 mod planning;
+mod private;
 mod probing;
 mod rejecting;
 mod removing;

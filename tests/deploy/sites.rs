@@ -425,11 +425,8 @@ fn secret_that_another_resource_prints_stays_hidden() {
     );
     age.encrypt(SECRET, &cluster.directory().join("pw.age"));
     let hidden = r"its last output: ***\n***";
-    cluster.deploy(&[&age.flag()]).exits(6).says(hidden).says("may be able to read the secret");
+    cluster.deploy(&[&age.flag()]).exits(6).says(hidden);
     cluster.host("h2").ask(&["events"]).says(hidden);
     let log = cluster.agent("h2").log();
-    assert!(
-        log.contains(hidden) && log.contains("line[b]: all users can read the secret"),
-        "{log}"
-    );
+    assert!(log.contains(hidden), "{log}");
 }

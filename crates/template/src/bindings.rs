@@ -25,6 +25,8 @@ pub struct Bindings {
     files: Named,
     /// Whether a value comes from a secret or an output, so that no message may show a result.
     pub is_hidden: bool,
+    /// Whether the content that the rule sets has a private value.
+    pub is_private: bool,
 }
 
 impl fmt::Debug for Bindings {

@@ -63,6 +63,8 @@ pub(in crate::agent) struct DryRun {
     pub(in crate::agent) running: Arc<Graph>,
     /// The values of the outputs of `running`.
     pub(in crate::agent) outputs: BTreeMap<ResourceId, String>,
+    /// Those of them that are private.
+    pub(in crate::agent) private_outputs: BTreeSet<ResourceId>,
     /// The resources of `running` that are not known to be applied.
     pub(in crate::agent) unsettled: BTreeSet<ResourceId>,
     pub(in crate::agent) around: RunSurroundings,
@@ -153,7 +155,14 @@ impl DryRun {
         let mut planner = Planner::default();
         for _ in 0..EXPANSIONS {
             let DryRun { me, facts, answers, .. } = self;
-            let inputs = SiteInputs { me, facts, outputs: &outputs, answers, mode: Mode::DryRun };
+            let inputs = SiteInputs {
+                me,
+                facts,
+                outputs: &outputs,
+                private_outputs: &self.private_outputs,
+                answers,
+                mode: Mode::DryRun,
+            };
             source.expand(inputs).map_err(first_error)?;
             source.splice(&self.me, &self.puppet, false);
             let input = Input {

@@ -125,6 +125,13 @@ impl Storage {
         self.write(&running)
     }
 
+    /// Takes back [`Storage::abandon`].
+    pub(super) fn pardon(&self, deploy: &RunningDeploy) -> io::Result<()> {
+        let mut running = self.read();
+        running.abandoned.retain(|other| other != deploy);
+        self.write(&running)
+    }
+
     /// The host's first deploy, if the agent has stopped during its trial.
     pub(super) fn first_on_trial(&self) -> Option<RunningDeploy> {
         self.read().first_on_trial
@@ -370,7 +377,7 @@ fn below_path(path: &Path, below: &str) -> PathBuf {
 /// Writes a copy of `input` to `path`. An input is a file or directory that a deploy's graph file
 /// names. Executables get mode 0755, and other files get mode 0644.
 fn write(path: &Path, input: &Input<'_>) -> io::Result<()> {
-    for (below, bytes, executable) in &input.files {
+    for (below, bytes, mode) in &input.files {
         let path = below_path(path, below);
         if let Some(folder) = path.parent().filter(|_| !below.is_empty()) {
             fs::DirBuilder::new().recursive(true).mode(0o755).create(folder)?;
@@ -378,7 +385,7 @@ fn write(path: &Path, input: &Input<'_>) -> io::Result<()> {
         if marks_directory(below) {
             continue;
         }
-        let mode = if *executable { 0o755 } else { 0o644 };
+        let mode = *mode;
         let mut file: File =
             OpenOptions::new().write(true).create_new(true).mode(mode).open(&path)?;
         // Set the mode again, because the umask may have removed permissions.

@@ -198,6 +198,7 @@ impl Desired {
             let declared = declared.filter(|id| id.kind() == OUTPUT);
             *outputs =
                 declared.filter_map(|id| outputs.remove_entry(id)).collect::<BTreeMap<_, _>>();
+            self.inputs.private_outputs.retain(|id| outputs.contains_key(id));
         }
     }
 

@@ -207,6 +207,15 @@ impl Desired {
         before.is_some()
     }
 
+    /// Says whether the value that an `output` has just sent is private.
+    pub fn set_output_privacy(&mut self, id: &ResourceId, is_private: bool) {
+        let all = &mut self.inputs.private_outputs;
+        let has_changed = if is_private { all.insert(id.clone()) } else { all.remove(id) };
+        if has_changed {
+            self.tasks.insert(Task::Expand);
+        }
+    }
+
     pub fn set_published(&mut self, published: PublishView) {
         self.publication.published = published;
     }

@@ -1,7 +1,7 @@
 //! Makes a candidate from the active version and the inputs. It shares all that is unchanged with
 //! the active version, and dropping it is the whole rollback.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
@@ -46,6 +46,8 @@ pub struct Inputs {
     pub site: Arc<Site>,
     pub facts: Arc<Facts>,
     pub outputs: BTreeMap<ResourceId, String>,
+    /// The outputs whose value is private.
+    pub private_outputs: BTreeSet<ResourceId>,
     pub(in crate::agent) exports: ExportsView,
     /// The queries of mcl that the agent follows.
     pub(super) queries: Queries,
@@ -127,6 +129,7 @@ impl Inputs {
             site: Arc::default(),
             facts,
             outputs: BTreeMap::new(),
+            private_outputs: BTreeSet::new(),
             exports: ExportsView::default(),
             queries: Queries::new(),
             answers: Arc::default(),
@@ -168,8 +171,8 @@ impl Inputs {
         }
 
         let is_first = source.is_unexpanded();
-        let Inputs { me, facts, outputs, answers, .. } = self;
-        let inputs = SiteInputs { me, facts, outputs, answers, mode: Mode::Usual };
+        let Inputs { me, facts, outputs, private_outputs, answers, .. } = self;
+        let inputs = SiteInputs { me, facts, outputs, private_outputs, answers, mode: Mode::Usual };
         let expanded = Arc::make_mut(source).expand(inputs);
 
         let may_wait = self.answers_deadline.is_none_or(|deadline| self.now < deadline);

@@ -118,6 +118,7 @@ impl Agent {
             ledger: self.executor.safeguards.ledger.clone(),
             history: self.desired.source().history.clone(),
             outputs: self.desired.inputs().outputs.clone(),
+            private_outputs: self.desired.inputs().private_outputs.clone(),
             facts: self.facts.borrow().clone(),
             answers: self.live.answers(),
             site: self.desired.inputs().site.clone(),

@@ -9,8 +9,8 @@ use crate::agent::executor::runs::RunEnd;
 use quorate_base::ident::ResourceId;
 use quorate_base::secrets;
 use quorate_base::spec::Value;
-use quorate_resources::kind::Outcome;
 use quorate_resources::kind::value::VALUE;
+use quorate_resources::kind::{Outcome, private};
 use quorate_site::expand::OUTPUT;
 
 /// An output of this length may be a password, unless it looks like a path or an address.
@@ -38,6 +38,7 @@ impl Agent {
             else {
                 continue;
             };
+            self.desired.set_output_privacy(&run.vertex.resource, private::is_marked(&run.sent));
             if self.desired.set_output(run.vertex.resource.clone(), value) {
                 *outcome = Outcome::Changed("new value".to_owned());
             }

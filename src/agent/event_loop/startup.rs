@@ -360,7 +360,11 @@ impl RunningAgent {
         let (mut membership, store, folder) = membership(&settings, folder).await?;
         let (state_dir, (changes, changed)) = (folder.path().to_owned(), watch::channel(0));
         let ledger = ledger(&settings, &state_dir)?;
-        let undos = Undos::new(earlier_site(&state_dir, &ledger, &source, has_run_before));
+        let earlier = earlier_site(&state_dir, &ledger, &source, has_run_before);
+        let mut source = source;
+        let is_changed = earlier.as_ref().is_some_and(|digest| *digest != source.digest());
+        source.site.iter_mut().for_each(|site| site.is_changed = is_changed);
+        let undos = Undos::new(earlier);
         if store.leases_expire() {
             state_files::prepare(&state_dir);
         }
@@ -675,6 +679,7 @@ fn explain_new_name(
 }
 
 fn config(settings: &Settings, flags: ClusterSettings, state_dir: PathBuf) -> cluster::Config {
+    let flags = ClusterSettings { prefers_tls: prefers_tls(settings, &flags, &state_dir), ..flags };
     let host = settings.host.clone();
     let named = settings.named;
     let exits = settings.max_runtime.is_some() || settings.converged.is_some_and(|it| it.exit);
@@ -685,6 +690,24 @@ fn config(settings: &Settings, flags: ClusterSettings, state_dir: PathBuf) -> cl
         Input::Empty => cluster::GraphSource::Deploys,
     };
     cluster::Config { host, named, state_dir, graph, flags, etcd_path: None, child_program: None }
+}
+
+/// Over plain HTTP, every user of the machine could deploy, and so become root. A host that is in a
+/// cluster keeps its URLs.
+fn prefers_tls(settings: &Settings, flags: &ClusterSettings, state_dir: &Path) -> bool {
+    let lists = [
+        &flags.seeds,
+        &flags.client_urls,
+        &flags.server_urls,
+        &flags.advertise_client_urls,
+        &flags.advertise_server_urls,
+    ];
+    if flags.no_server || lists.into_iter().flatten().any(|url| url.contains("http://")) {
+        return false;
+    }
+    let is_new = crate::installation::identity(state_dir).is_none_or(|own| !own.is_of_cluster());
+    let gives_root = matches!(settings.input, Input::Empty) && nix::unistd::geteuid().is_root();
+    (is_new && gives_root) || cluster::HostCertificate::path(state_dir).exists()
 }
 
 /// Requires a loopback address for the metrics, unless a flag allows another one. Metrics reveal

@@ -226,7 +226,7 @@ impl Agent {
     }
 
     async fn start_graph(&mut self, graph: Arc<Graph>) {
-        self.executor.notes.set_private_files(self.desired.source().private_files(&graph));
+        self.executor.notes.set_private_files(crate::agent::private_files::of(&graph));
         self.executor.run_graph(graph).await;
     }
 

@@ -1,6 +1,5 @@
 //! Handles the result of a run: logs it, counts it, and sends it to the engine.
 
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use super::Executor;
@@ -8,15 +7,11 @@ use super::causes::NotableRun;
 use super::log_once::ResultChange;
 use super::runs::RunEnd;
 use quorate_base::ident::ResourceId;
-use quorate_base::secrets;
 use quorate_base::spec::Fields;
 use quorate_host::services::RunFate;
 use quorate_resources::engine::{self, Event, State, VertexId};
-use quorate_resources::graph::Origin;
 use quorate_resources::kind::ledger::UNDO;
-use quorate_resources::kind::{
-    self, GraphView, Hints, Outcome, Power, Replaced, Resource, Withheld, str_field,
-};
+use quorate_resources::kind::{self, Hints, Outcome, Power, Replaced, Withheld};
 
 /// Describes an outcome for the user. Returns `None` if nothing had to be changed.
 pub(in crate::agent) fn describe(outcome: &Outcome) -> Option<String> {
@@ -76,30 +71,6 @@ impl Executor {
         }
     }
 
-    /// Warns if an edit, a collected resource or `recv` has put a secret into a file that all can
-    /// read.
-    fn warn_about_open_secret(&mut self, vertex: &VertexId, resource: &dyn Resource) -> Option<()> {
-        let found = self.engine.vertex(vertex)?;
-        let is_local = found.origin == Origin::Local;
-        let is_file = found.id.kind() == "file" && (!is_local || !found.receives.is_empty());
-        let path = if is_file { resource.hints().path? } else { resource.adds_to()?.into() };
-        let all = [&found.fields].into_iter().chain(self.received.values(vertex));
-        let mut texts = all.flat_map(|it| str_field(it, "content").or(str_field(it, "value")));
-        // Collected files and copies are full of public keys, which only look like secrets.
-        let counts_suspected = is_local && !is_file;
-        texts.find(|text| {
-            secrets::has_certain_secret(text) || (counts_suspected && secrets::hide(text) != *text)
-        })?;
-        path.metadata().ok().filter(|found| found.mode() & 0o004 != 0)?;
-        // A `file` resource may be about to correct the mode.
-        if self.running.graph.mode_of(&path).is_none_or(kind::lets_all_read) {
-            let next = kind::RESTRICT_FILE;
-            let text = format!("all users can read the secret in {}; {next}", path.display());
-            self.notes.warn(&vertex.resource, &text);
-        }
-        Some(())
-    }
-
     /// Handles the result of a run.
     pub(super) async fn run_ended(&mut self, mut ended: RunEnd) {
         let fate = self.judge_run(&mut ended);
@@ -145,9 +116,6 @@ impl Executor {
             crate::agent::own_service::note_change(|| ended.resource.writes_at());
         }
         self.notes.set(id, None);
-        if ended.result.is_ok() && !secrets::is_empty() {
-            self.warn_about_open_secret(&ended.vertex, &*ended.resource);
-        }
         let has_changed = matches!(ended.result, Ok(Outcome::Changed(_)));
         let has_changed_catalog = has_changed
             && !is_border

@@ -9,8 +9,8 @@ use quorate_base::secrets;
 use quorate_base::spec::{Fields, Receive, Value};
 use quorate_resources::engine::VertexId;
 use quorate_resources::graph::Vertex;
-use quorate_resources::kind::value::{SECRET, mark_secret};
-use quorate_resources::kind::{self, FieldError, Kind, Resource, Withheld};
+use quorate_resources::kind::value::{SECRET, VALUE, mark_secret};
+use quorate_resources::kind::{self, FieldError, Kind, Resource, Withheld, private};
 
 /// A resource whose fields were filled in through `recv`.
 struct Built {
@@ -27,6 +27,8 @@ pub(crate) struct ReceivedValues {
     withheld: HashMap<ResourceId, Withheld>,
     /// The resources whose last values were secret.
     secret_senders: HashSet<ResourceId>,
+    /// The resources whose last values were private or secret.
+    private_senders: HashSet<ResourceId>,
 }
 
 /// A resource that is ready to run, with the values from `recv` filled in.
@@ -87,6 +89,11 @@ impl ReceivedValues {
         } else if !sent.is_empty() {
             self.secret_senders.remove(from);
         }
+        if private::is_marked(sent) {
+            self.private_senders.insert(from.clone());
+        } else if !sent.is_empty() {
+            self.private_senders.remove(from);
+        }
         if withheld.is_empty() && self.withheld.is_empty() {
             return false;
         }
@@ -101,6 +108,7 @@ impl ReceivedValues {
     }
 
     /// The values that a vertex has received for its last run.
+    #[cfg(test)]
     pub(crate) fn values(&self, id: &VertexId) -> Option<&Fields> {
         Some(&self.built.get(id)?.received)
     }
@@ -111,19 +119,24 @@ impl ReceivedValues {
         self.withheld.remove(&id.resource);
     }
 
-    /// Rejects a secret in a field that could show or publish it. A `value` that receives a secret
-    /// becomes secret itself.
+    /// Rejects a private value in a field that could show or publish it. The content of a resource
+    /// that receives such a value becomes private or secret itself.
     fn follow_secrets(&self, vertex: &Vertex, received: &mut Fields) -> Result<(), String> {
         for (field, Receive { from, .. }) in &vertex.receives {
-            if self.secret_senders.contains(from)
-                && let Some(kind) = kind::find(vertex.id.kind())
-            {
-                if !kind.sealable().contains(&field.as_str()) {
-                    return Err(format!(
-                        "`{field}` cannot receive the secret {from}; write the secret to a file, \
-                         and read it there"
-                    ));
-                }
+            let is_private = from.kind() == "password" || self.private_senders.contains(from);
+            let Some(kind) = kind::find(vertex.id.kind()).filter(|_| is_private) else { continue };
+            let is_secret = self.secret_senders.contains(from);
+            let is_hidden = kind.sealable().contains(&field.as_str());
+            if !private::is_safe_in(kind, field) || (is_secret && !is_hidden) {
+                return Err(format!(
+                    "`{field}` cannot receive the secret {from}; write the secret to a file, and \
+                     read it there"
+                ));
+            }
+            if private::content_field(kind.name()) == Some(field.as_str()) {
+                private::mark(kind.name(), received);
+            }
+            if is_secret && kind.name() == VALUE {
                 mark_secret(kind, received);
             }
         }
@@ -162,7 +175,8 @@ fn build(vertex: &Vertex, fields: &Fields, received: &Fields) -> Result<Arc<dyn 
 fn describe_received(vertex: &Vertex, received: &Fields, mistakes: &[FieldError]) -> String {
     let is_wrong = |field: &str| mistakes.iter().any(|one| one.field == Some(field));
     let is_any_wrong = received.iter().any(|(field, _)| is_wrong(field));
-    let blamed = received.iter().filter(|(field, _)| !is_any_wrong || is_wrong(field));
+    let values = received.iter().filter(|(field, _)| !private::is_mark(field));
+    let blamed = values.filter(|(field, _)| !is_any_wrong || is_wrong(field));
     listed(blamed.map(|(field, _)| match vertex.receives.get(field) {
         Some(one) => format!("the `{field}` from {}", one.from),
         None => format!("the received `{field}`"),

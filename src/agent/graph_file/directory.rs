@@ -105,7 +105,7 @@ impl Files for SiteDirectory {
         Ok(place)
     }
 
-    fn flaw_of(&self, place: &str) -> Option<String> {
+    fn flaw_of(&self, place: &str) -> Option<quorate_site::expand::SourceFlaw> {
         // No pointer file is this large.
         const BYTES_MAX: u64 = 4096;
         // Reading a pipe or a device could block.
@@ -114,8 +114,7 @@ impl Files for SiteDirectory {
         }
         let mut start = Vec::new();
         std::fs::File::open(place).ok()?.take(BYTES_MAX).read_to_end(&mut start).ok()?;
-        let gap = Gap::of_content(&start, false).filter(|gap| matches!(gap, Gap::Vault | Gap::Lfs));
-        gap.map(|gap| gap.to_string())
+        Gap::flaw_of(&start)
     }
 
     fn names_in(&self, directory: &str) -> Vec<String> {

@@ -213,9 +213,12 @@ impl Secrets {
 }
 
 fn first_site(reading: Reading, extras: &Extras) -> Result<(ParsedFile, String), FileRefused> {
+    let findings = reading.findings.clone();
     let (source, rules, warnings) = accept_site(reading, extras, Destination::Stderr)?;
     let secrets = Secrets::decrypt(&source, extras);
-    Ok((ParsedFile::of_site(LoadedSite::new(source.into(), secrets, rules)), warnings))
+    let mut site = LoadedSite::new(source.into(), secrets, rules);
+    site.findings = findings;
+    Ok((ParsedFile::of_site(site), warnings))
 }
 
 fn next_site(
@@ -223,15 +226,16 @@ fn next_site(
     extras: &Extras,
     before: &ParsedFile,
 ) -> Result<FileChange, FileRefused> {
+    let findings = reading.findings.clone();
     let (source, rules, warnings) = accept_site(reading, extras, Destination::Log)?;
     if before.site.as_ref().is_some_and(|site| site.is_same(&source, &rules)) {
         return Ok(FileChange::Same);
     }
     let secrets = Secrets::decrypt(&source, extras);
-    Ok(FileChange::Whole(
-        ParsedFile::of_site(LoadedSite::new(source.into(), secrets, rules)),
-        warnings,
-    ))
+    let is_changed = before.site.as_ref().is_none_or(|site| !site.has_texts_of(&source));
+    let mut site = LoadedSite::new(source.into(), secrets, rules);
+    (site.findings, site.is_changed) = (findings, is_changed);
+    Ok(FileChange::Whole(ParsedFile::of_site(site), warnings))
 }
 
 /// Returns a site without errors, the additional collect rules, and the formatted warnings.
@@ -312,7 +316,11 @@ pub(crate) fn load_again(
         return Ok(FileChange::Same);
     }
     if expand::is_site(&text) {
-        return next_site(read_site(path, text, Roles::Used, extras.asked.clone()), extras, before);
+        return next_site(
+            read_site(path, text, Roles::Reviewed, extras.asked.clone()),
+            extras,
+            before,
+        );
     }
     if extras.rules.is_some() || before.site.is_some() {
         let (source, warnings) = parse(path, text, to)?;

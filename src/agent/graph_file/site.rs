@@ -8,13 +8,12 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use super::read::{Destination, FileRefused, ParsedFile, duplicate_name};
-use crate::agent::private_files;
 use quorate_base::diag::{self, Diagnostic, Sources, Span};
 use quorate_base::facts::Facts;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::UndoPolicy;
 use quorate_exchange::deploy::sealed::Sealed;
-use quorate_resources::graph::{Graph, PackageOrder, Program, ResourceSpec};
+use quorate_resources::graph::{PackageOrder, Program, ResourceSpec};
 use quorate_resources::kind::ledger::digest;
 use quorate_site::expand::mcl::{Answers, Mode, Queries};
 use quorate_site::expand::{Expansion, Host, Memo, Private, Reading, SecretHolders, Source};
@@ -30,6 +29,10 @@ pub struct LoadedSite {
     /// See [`LoadedSite::copied_paths`].
     copied_paths: OnceLock<Arc<BTreeSet<PathBuf>>>,
     secrets: Secrets,
+    /// The findings about the files alone.
+    pub(super) findings: Vec<Diagnostic>,
+    /// Whether the files differ from those that the host has run. A mistake is then an error.
+    pub(in crate::agent) is_changed: bool,
     /// The rules from `--collect`.
     pub(super) rules: Vec<CollectRule>,
     memo: Arc<Mutex<Memo>>,
@@ -64,6 +67,7 @@ pub(crate) struct SiteInputs<'a> {
     pub(crate) me: &'a ThisHost,
     pub(crate) facts: &'a Arc<Facts>,
     pub(crate) outputs: &'a BTreeMap<ResourceId, String>,
+    pub(crate) private_outputs: &'a BTreeSet<ResourceId>,
     pub(crate) answers: &'a Arc<Answers>,
     pub(crate) mode: Mode,
 }
@@ -111,6 +115,8 @@ impl LoadedSite {
         LoadedSite {
             source,
             secrets,
+            findings: Vec::new(),
+            is_changed: false,
             rules,
             digest: OnceLock::new(),
             copied_paths: OnceLock::new(),
@@ -146,11 +152,14 @@ impl LoadedSite {
 
     /// Whether a site that was just read would give the same result as this one.
     pub(super) fn is_same(&self, other: &Source, rules: &[CollectRule]) -> bool {
-        self.source.sources() == other.sources()
-            && self.source.secrets().eq(other.secrets())
+        self.has_texts_of(other)
             && self.rules == rules
             && self.source.has_the_files_that_it_read()
             && !self.has_error()
+    }
+
+    pub(super) fn has_texts_of(&self, other: &Source) -> bool {
+        self.source.sources() == other.sources() && self.source.secrets().eq(other.secrets())
     }
 
     /// Like [`LoadedSite::is_same`], but it compiles nothing, and may miss that a site is the same.
@@ -266,13 +275,6 @@ impl ParsedFile {
         }
     }
 
-    /// The files that an edit of `graph` must create for their owner alone.
-    pub(crate) fn private_files(&self, graph: &Graph) -> BTreeSet<PathBuf> {
-        let is_new = self.site.as_ref().is_some_and(|site| site.source.language() >= 3);
-        let holders = self.secret_holders().filter(|_| is_new);
-        holders.map(|it| private_files::of(graph, &self.program, it)).unwrap_or_default()
-    }
-
     /// The parts of a site that contain secrets.
     pub(crate) fn secret_holders(&self) -> Option<&SecretHolders> {
         Some(&self.site.as_ref()?.last.as_ref()?.secret_holders)
@@ -357,8 +359,12 @@ impl ParsedFile {
 
     fn try_to_expand(&mut self, inputs: SiteInputs<'_>) -> Result<ProgramChange, Vec<Diagnostic>> {
         let Some(site) = &mut self.site else { return Ok(ProgramChange::None) };
-        let SiteInputs { me, facts, outputs, answers, mode } = inputs;
-        let private = Private { secrets: site.open_secrets(me), outputs: outputs.clone() };
+        let SiteInputs { me, facts, outputs, private_outputs, answers, mode } = inputs;
+        let private = Private {
+            secrets: site.open_secrets(me),
+            outputs: outputs.clone(),
+            private_outputs: private_outputs.clone(),
+        };
 
         let mut memo = site.memo.lock().unwrap_or_else(PoisonError::into_inner);
         memo.mcl.answers = answers.clone();
@@ -373,6 +379,13 @@ impl ParsedFile {
         drop(memo);
 
         let Some(program) = &new.program else { return Err(new.findings) };
+        // Later labels, facts and outputs must not stop a site that runs.
+        if site.is_changed && site.last.is_none() {
+            let mut findings = [&site.findings[..], &new.findings].concat();
+            if diag::refuse_mistakes(&mut findings) {
+                return Err(findings);
+            }
+        }
         let change = site.change_to(program);
         if !matches!(change, ProgramChange::None) {
             self.program = site.with_rules(program)?;

@@ -26,7 +26,8 @@ use quorate_base::spec::{self, Fields};
 use quorate_base::store::Store;
 use quorate_base::task;
 use quorate_exchange::exchange::Site;
-use quorate_resources::kind::value::{ANY, SECRET};
+use quorate_resources::kind::private;
+use quorate_resources::kind::value::ANY;
 use quorate_site::expand::mcl::{Answers, Queries};
 use quorate_site::mcl::{Answer, Query, Value};
 
@@ -199,7 +200,7 @@ impl Live {
     pub(super) fn note_sent(&mut self, name: &str, sent: &Fields) {
         let Some(spec::Value::Str(text)) = sent.get(ANY) else { return };
         let answer = match optional(Some(text), "ready") {
-            Answer::Value(_) if sent.contains_key(SECRET) => Answer::Secret(text.clone()),
+            Answer::Value(_) if private::is_marked(sent) => Answer::Secret(text.clone()),
             answer => answer,
         };
         self.sent.insert(name.to_owned(), answer.clone());

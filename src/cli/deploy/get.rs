@@ -1,7 +1,8 @@
 //! `quorate deploy get` writes the files of a stored deploy to a new directory.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt as _;
+use std::io::Write as _;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use super::show;
@@ -71,11 +72,9 @@ fn write<'a>(
             continue;
         }
         let bytes = files.read(below).unwrap_or_default();
-        fs::write(&at, bytes).map_err(|why| unwritable(&at, &why))?;
-        if files.is_executable(below) {
-            let mode = fs::Permissions::from_mode(0o755);
-            fs::set_permissions(&at, mode).map_err(|why| unwritable(&at, &why))?;
-        }
+        let file =
+            fs::File::options().write(true).create_new(true).mode(files.mode(below)).open(&at);
+        file.and_then(|mut file| file.write_all(bytes)).map_err(|why| unwritable(&at, &why))?;
     }
     Ok(skipped)
 }

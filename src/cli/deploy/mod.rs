@@ -69,8 +69,8 @@ host, such as web1.yaml. Anyone who can deploy has root access to all of these h
 Resources can refer to other files of the directory by a relative path in `source`, `template`, \
 `fragments`, `input`, `inputs` or `script`. To leave files out of the deploy, list them in \
 `.quorateignore`, which has the syntax of `.gitignore`. A deploy records which files are \
-executable, but no other permissions and no empty directories. A symbolic link is stored as a copy \
-of its target, which must be inside the site.
+executable or private, but no other permissions and no empty directories. A symbolic link is \
+stored as a copy of its target, which must be inside the site.
 
 The command does not wait for offline hosts. However, a host that has only just lost power or its \
 network still appears to be online, so the command waits for that host and then exits with code 6.

@@ -13,6 +13,12 @@ pub(crate) const VARIABLE: &str = "QUORATE_LOGIN";
 /// The start of the text, with the version of the format.
 const HEADER: &str = "quorate-login-1.";
 
+/// Whether a text contains a login.
+pub(crate) fn is_in(text: &str) -> bool {
+    // The encoded JSON starts with these letters.
+    text.contains(&format!("{HEADER}eyJ"))
+}
+
 /// The seeds of a cluster, and a certificate for it.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct PortableLogin {

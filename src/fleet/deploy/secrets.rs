@@ -11,11 +11,13 @@ use zeroize::Zeroizing;
 use super::source::{Source, shown_path};
 use crate::fleet::CommandError;
 use crate::fleet::deploy::{NOTHING_DEPLOYED, failed, names};
+use crate::fleet::findings::has_colour;
 use crate::fleet::known::{Known, read_directory, silent};
 use crate::stderr::tell;
+use quorate_base::diag;
 use quorate_base::ident::HostName;
 use quorate_base::seal::PrivateKey;
-use quorate_base::secrets::age;
+use quorate_base::secrets::age::{self, SecretFlaw};
 use quorate_base::store::{Compare, Op, Store, Txn};
 use quorate_base::task;
 use quorate_exchange::deploy::accepted::AcceptedKeys;
@@ -23,7 +25,7 @@ use quorate_exchange::deploy::sealed::{Sealed, Wanted};
 use quorate_exchange::deploy::{DeployRecord, Deploys, Directory};
 use quorate_exchange::exchange::records::keys;
 use quorate_exchange::exchange::sealing::Keys;
-use quorate_site::expand::{Secret, outline_of_secret};
+use quorate_site::expand::{self, Secret, outline_of_secret};
 
 /// The secrets of a new deploy, before they are sealed.
 #[derive(Default)]
@@ -213,11 +215,27 @@ impl Secrets {
                 sealed.set_outline(secret, outline);
             }
         }
+        for site in crate::fleet::select::sites(directory).values() {
+            refuse_flawed(site, &|secret| sealed.flaw_of(secret))?;
+        }
         match self.wanted.is_empty() {
             true => Ok(directory.clone()),
             false => sealed.add_to(directory).map_err(failed),
         }
     }
+}
+
+/// Fails if a secret is empty or would cut a line, and prints where.
+pub(crate) fn refuse_flawed(
+    site: &expand::Source,
+    flaw_of: &dyn Fn(&Secret) -> Option<SecretFlaw>,
+) -> Result<(), CommandError> {
+    let mut mistakes = site.secret_mistakes(flaw_of);
+    if !diag::refuse_mistakes(&mut mistakes) {
+        return Ok(());
+    }
+    tell(site.sources().render(&mistakes, has_colour()));
+    Err(failed("the site has a mistake in its secrets; nothing has changed"))
 }
 
 fn stored_keys(known: &Known) -> Result<AcceptedKeys, CommandError> {

@@ -48,7 +48,7 @@ pub fn sh(lab: &Lab, host: &str, script: &str) -> anyhow::Result<String> {
     must_succeed(lab.exec(host, &format!("set -e; {script}"), COMMAND_LIMIT)?)
 }
 
-/// Starts the first agent.
+/// Starts the first agent, with authentication as on servers.
 pub fn create_cluster(
     lab: &Lab,
     host: &str,
@@ -56,8 +56,10 @@ pub fn create_cluster(
     untested_kinds: &[String],
 ) -> anyhow::Result<()> {
     spare_the_machine(lab, host, untested_kinds)?;
+    // `init` would refuse the etcd of these nodes, which is good enough to try a site.
     let init = format!(
-        "quorate init --json --ideal-cluster-size {voters} --address {} {}",
+        "quorate init --json --no-auth --ideal-cluster-size {voters} --address {} {}; \
+         quorate cluster auth enable",
         lab.address(host)?,
         name_flag(host)
     );

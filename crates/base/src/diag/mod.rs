@@ -28,6 +28,9 @@ pub struct Span {
 pub enum Severity {
     /// The checked text, such as a graph file, is rejected.
     Error,
+    /// The text will not do what it says. [`refuse_mistakes`] makes that an error for a new text.
+    /// A text that a host already runs keeps loading, with a warning.
+    Mistake,
     /// The text is accepted, but probably contains a mistake.
     Warning,
 }
@@ -59,6 +62,18 @@ impl Diagnostic {
         Diagnostic { severity: Severity::Warning, ..Diagnostic::error(span, message) }
     }
 
+    /// Creates a finding with [`Severity::Mistake`].
+    pub fn mistake(span: Span, message: impl Into<String>) -> Self {
+        Diagnostic { severity: Severity::Mistake, ..Diagnostic::error(span, message) }
+    }
+
+    /// Turns a mistake into a warning. mgmt's files load as they are.
+    pub fn tolerate(&mut self) {
+        if self.severity == Severity::Mistake {
+            self.severity = Severity::Warning;
+        }
+    }
+
     /// Adds a hint on how to fix the problem.
     #[must_use]
     pub fn with_help(mut self, help: impl Into<String>) -> Self {
@@ -77,6 +92,16 @@ impl Diagnostic {
     pub fn is_error(&self) -> bool {
         self.severity == Severity::Error
     }
+}
+
+/// Turns the mistakes into errors. Returns whether there are any.
+pub fn refuse_mistakes<'a>(findings: impl IntoIterator<Item = &'a mut Diagnostic>) -> bool {
+    let mut has_any = false;
+    for found in findings.into_iter().filter(|found| found.severity == Severity::Mistake) {
+        found.severity = Severity::Error;
+        has_any = true;
+    }
+    has_any
 }
 
 /// Sorts diagnostics by position and removes duplicates. Duplicates arise when a YAML alias is used

@@ -71,7 +71,7 @@ fn render_one(locate: Locate<'_, '_>, diagnostic: &Diagnostic, style: Style) -> 
     let paint = Paint { colour: style.colour };
     let (word, tint) = match diagnostic.severity {
         Severity::Error => ("error", RED),
-        Severity::Warning => ("warning", YELLOW),
+        Severity::Mistake | Severity::Warning => ("warning", YELLOW),
     };
     let mut out = format!(
         "{}: {}\n",

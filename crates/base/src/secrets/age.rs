@@ -4,12 +4,54 @@ use std::io::{ErrorKind, Read as _, Write as _};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde::{Deserialize, Serialize};
+
 use crate::ident::shown_up_to;
 
 /// The maximum size of a secret, in bytes.
 pub const SECRET_BYTES_MAX: usize = 64 << 10;
 /// The maximum length of `age`'s message, in characters.
 const MESSAGE_MAX: usize = 300;
+
+/// What an age file has after its header if its text is empty: a nonce, and one tag.
+const EMPTY_PAYLOAD_BYTES: usize = 32;
+
+/// What can go wrong when a text is piped into `age`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum SecretFlaw {
+    /// The command before `age` has failed, or has printed a blank line.
+    Empty,
+    /// The only line ends with a line break, as after `echo`.
+    LineBreak,
+}
+
+impl SecretFlaw {
+    pub fn of(text: &str) -> Option<Self> {
+        if text.trim().is_empty() {
+            return Some(SecretFlaw::Empty);
+        }
+        (text.ends_with('\n') && text.lines().count() == 1).then_some(SecretFlaw::LineBreak)
+    }
+
+    /// What the length of an age file tells without its key.
+    pub fn of_encrypted(encrypted: &[u8]) -> Option<Self> {
+        let armour = str::from_utf8(encrypted).ok().filter(|text| text.trim().starts_with("-----"));
+        let bytes = match armour {
+            Some(text) => {
+                let lines = text.lines().map(str::trim).filter(|line| !line.starts_with('-'));
+                STANDARD.decode(String::from_iter(lines)).ok()?
+            }
+            None => encrypted.to_vec(),
+        };
+        // The last line of the header starts with three dashes.
+        let last_line = bytes.windows(5).position(|window| window == b"\n--- ")? + 1;
+        let payload = bytes[last_line..].splitn(2, |byte| *byte == b'\n').nth(1)?;
+        (payload.len() == EMPTY_PAYLOAD_BYTES).then_some(SecretFlaw::Empty)
+    }
+}
 
 /// Decrypts the content of an age file with the private key in the file `identity`.
 pub fn decrypt(encrypted: &[u8], identity: &Path) -> Result<String, String> {

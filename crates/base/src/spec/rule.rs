@@ -270,6 +270,8 @@ pub struct Terms {
     pub only: Option<Vec<String>>,
     /// The fields to encrypt. Only the recipient hosts (the `to` list) can read them.
     pub seal: BTreeSet<String>,
+    /// Whether the export has `seal: []`, which publishes even its private values.
+    pub is_public: bool,
     /// How long the export stays in the store.
     pub lifetime: Lifetime,
     /// Whether the export is published only after the resource's predecessors have succeeded. If
@@ -307,6 +309,7 @@ impl Default for Terms {
             set: BTreeMap::new(),
             only: None,
             seal: BTreeSet::new(),
+            is_public: false,
             lifetime: Lifetime::Session,
             when_ready: false,
             health: None,

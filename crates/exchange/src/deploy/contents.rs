@@ -9,6 +9,8 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::path::Path;
 
+use quorate_site::expand::SourceFlaw;
+
 use super::directory::parents;
 
 /// The names under which version control systems keep their data. Such a directory holds the whole
@@ -175,6 +177,15 @@ pub enum Gap {
 }
 
 impl Gap {
+    /// What a site must know about a file that starts with these bytes.
+    pub fn flaw_of(start: &[u8]) -> Option<SourceFlaw> {
+        match Gap::of_content(start, false)? {
+            gap @ Gap::Vault => Some(SourceFlaw::Encrypted(gap.to_string())),
+            gap @ Gap::Lfs => Some(SourceFlaw::Incomplete(gap.to_string())),
+            _ => None,
+        }
+    }
+
     /// Recognises a file that only stands for the real one. `was_link` says that git has recorded a
     /// symbolic link at this path.
     pub fn of_content(bytes: &[u8], was_link: bool) -> Option<Self> {

@@ -59,7 +59,16 @@ pub struct Directory {
 pub(super) struct File {
     range: Range<usize>,
     pub(super) executable: bool,
+    /// Whether other users could not read the original.
+    pub(super) private: bool,
     pub(super) sha256: String,
+}
+
+impl File {
+    pub(super) fn mode(&self) -> u32 {
+        let mode = if self.executable { 0o755 } else { 0o644 };
+        if self.private { mode & 0o700 } else { mode }
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -74,6 +83,8 @@ struct Listed {
     size: usize,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     executable: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    private: bool,
     sha256: String,
 }
 
@@ -120,7 +131,18 @@ impl Directory {
     ///
     /// # Errors
     /// See [`DirectoryError`].
-    pub fn new(mut files: Vec<SourceFile>) -> Result<Self, DirectoryError> {
+    pub fn new(files: Vec<SourceFile>) -> Result<Self, DirectoryError> {
+        Directory::with_private_files(files, &|_| false)
+    }
+
+    /// Like [`Directory::new`]. Only their owner can read the copies of the private files.
+    ///
+    /// # Errors
+    /// See [`DirectoryError`].
+    pub fn with_private_files(
+        mut files: Vec<SourceFile>,
+        is_private: &dyn Fn(&str) -> bool,
+    ) -> Result<Self, DirectoryError> {
         let sizes = files.iter().map(|file| (file.path.as_str(), file.bytes.len() as u64));
         check_limits(sizes)?;
         files.sort_by(|a, b| a.path.cmp(&b.path));
@@ -128,6 +150,7 @@ impl Directory {
             path: file.path.clone(),
             size: file.bytes.len(),
             executable: file.executable,
+            private: is_private(&file.path),
             sha256: digest(&file.bytes),
         });
         let index = Index { v: VERSION, files: listed.collect() };
@@ -153,7 +176,7 @@ impl Directory {
         }
         check_limits(index.files.iter().map(|file| (file.path.as_str(), file.size as u64)))?;
         let (mut files, mut at) = (BTreeMap::new(), end + 1);
-        for Listed { path, size, executable, sha256 } in index.files {
+        for Listed { path, size, executable, private, sha256 } in index.files {
             check_path(&path)?;
             let range = at..at + size;
             let bytes = data.get(range.clone()).ok_or(damaged("a file is truncated"))?;
@@ -161,7 +184,8 @@ impl Directory {
                 return Err(damaged("a file does not match its SHA-256"));
             }
             at = range.end;
-            let twice = files.insert(path.clone(), File { range, executable, sha256 }).is_some();
+            let twice =
+                files.insert(path.clone(), File { range, executable, private, sha256 }).is_some();
             if twice {
                 return Err(DirectoryError::Path { path, why: "it is listed twice" });
             }
@@ -208,6 +232,11 @@ impl Directory {
     /// Whether the file is executable by its owner.
     pub fn is_executable(&self, path: &str) -> bool {
         self.files.get(path).is_some_and(|file| file.executable)
+    }
+
+    /// The permissions that a copy of the file gets.
+    pub fn mode(&self, path: &str) -> u32 {
+        self.files.get(path).map_or(0o644, File::mode)
     }
 
     pub(super) fn bytes(&self, file: &File) -> &[u8] {

@@ -18,9 +18,9 @@ pub struct Input<'a> {
     /// The name under which a host stores this file or directory: the last component of its path.
     /// For the root directory of the deploy, the name is `site`.
     pub name: &'a str,
-    /// The input's files. Each entry holds a relative path, the content, and whether the file is
-    /// executable. The path is empty if the input is itself a file.
-    pub files: Vec<(&'a str, &'a [u8], bool)>,
+    /// The input's files. Each entry holds a relative path, the content, and the permissions.
+    /// The path is empty if the input is itself a file.
+    pub files: Vec<(&'a str, &'a [u8], u32)>,
 }
 
 impl Directory {
@@ -29,7 +29,7 @@ impl Directory {
         let path = path.trim_end_matches('/');
         if let Some((own, file)) = self.files.get_key_value(path) {
             let name = own.rsplit('/').next().unwrap_or(own);
-            let files = vec![("", self.bytes(file), file.executable)];
+            let files = vec![("", self.bytes(file), file.mode())];
             return Some(Input { address: address(name, &[("", file)]), name, files });
         }
         let below: Vec<(&str, &File)> = match path {
@@ -46,7 +46,7 @@ impl Directory {
             "." => "site",
             _ => first?.get(..path.len())?.rsplit('/').next()?,
         };
-        let files = below.iter().map(|(path, file)| (*path, self.bytes(file), file.executable));
+        let files = below.iter().map(|(path, file)| (*path, self.bytes(file), file.mode()));
         (!below.is_empty()).then(|| Input {
             address: address(name, &below),
             name,
@@ -59,7 +59,8 @@ fn address(name: &str, files: &[(&str, &File)]) -> String {
     let mut list = format!("{name}\0");
     for (path, file) in files {
         let mode = if file.executable { 'x' } else { '-' };
-        list.push_str(&format!("{}{mode}{path}\0", file.sha256));
+        let private = if file.private { "private\0" } else { "" };
+        list.push_str(&format!("{private}{}{mode}{path}\0", file.sha256));
     }
     let mut address = digest(list.as_bytes());
     address.truncate(ADDRESS_DIGITS);
@@ -76,10 +77,10 @@ mod tests {
             directory(&[("files/motd", "a"), ("files/tree/x", "1"), ("files/tree.old", "")]);
         let second = directory(&[("motd", "a"), ("tree/x", "1"), ("tree/y", "2")]);
         let input = first.input("files/motd").unwrap();
-        assert_eq!((input.name, &*input.files), ("motd", &[("", &b"a"[..], false)][..]));
+        assert_eq!((input.name, &*input.files), ("motd", &[("", &b"a"[..], 0o644)][..]));
         assert_eq!(input.address, second.input("motd").unwrap().address);
         let tree = first.input("files/tree/").unwrap();
-        assert_eq!((tree.name, &*tree.files), ("tree", &[("x", &b"1"[..], false)][..]));
+        assert_eq!((tree.name, &*tree.files), ("tree", &[("x", &b"1"[..], 0o644)][..]));
         assert_ne!(tree.address, second.input("tree/").unwrap().address);
         assert_eq!(second.input(".").unwrap().files.len(), 3);
         let alike = directory(&[("a", ""), ("b", "")]);

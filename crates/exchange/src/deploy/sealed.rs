@@ -14,6 +14,7 @@ use super::directory::digest;
 use super::{Directory, DirectoryError, SourceFile};
 use quorate_base::ident::HostName;
 use quorate_base::seal::{PrivateKey, PublicKey};
+use quorate_base::secrets::age::SecretFlaw;
 use quorate_site::expand::Secret;
 
 /// The path of the file in a deploy.
@@ -39,6 +40,9 @@ struct Entry {
     /// The keys of a secret that holds a map.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     outline: Option<serde_json::Value>,
+    /// Lets a later deploy check its templates without the age key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    flaw: Option<SecretFlaw>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -121,7 +125,8 @@ impl Sealed {
         let others = directory.paths().filter(|path| *path != SEALED_FILE).map(file);
         let bytes = self.encode();
         let own = SourceFile { path: SEALED_FILE.to_owned(), executable: false, bytes };
-        Directory::new(others.chain((!self.secrets.is_empty()).then_some(own)).collect())
+        let files = others.chain((!self.secrets.is_empty()).then_some(own)).collect();
+        Directory::with_private_files(files, &|path| directory.mode(path) & 0o004 == 0)
     }
 
     /// Decrypts the secrets that were sealed for this host and this key.
@@ -189,6 +194,10 @@ impl Sealed {
         true
     }
 
+    pub fn flaw_of(&self, secret: &Secret) -> Option<SecretFlaw> {
+        self.secrets.get(&secret.path)?.flaw
+    }
+
     /// Encrypts the text of a secret for its readers.
     ///
     /// # Errors
@@ -206,7 +215,13 @@ impl Sealed {
             (host, reader)
         };
         let readers = sealed.keys.into_iter().map(reader).collect::<BTreeMap<_, _>>();
-        let entry = Entry { sha256, readers, data: STANDARD.encode(sealed.bytes), outline: None };
+        let entry = Entry {
+            sha256,
+            readers,
+            data: STANDARD.encode(sealed.bytes),
+            outline: None,
+            flaw: SecretFlaw::of(text),
+        };
         self.secrets.insert(path.clone(), entry);
         Ok(())
     }

@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
 
+use super::contents::Gap;
 use super::directory::parents;
 use super::sealed::Sealed;
 use super::{Directory, Input};
-use quorate_site::expand::{Files, Secret, is_site};
+use quorate_site::expand::{Files, Secret, SourceFlaw, is_site};
 
 /// Makes an input available, and returns its absolute path without a slash at the end. The second
 /// argument is the input's path in the deploy.
@@ -17,6 +18,8 @@ pub struct DeployedFiles {
     directory: Directory,
     roles: Vec<String>,
     place: Place,
+    /// The places of the inputs that are encrypted.
+    vaults: Mutex<BTreeMap<String, SourceFlaw>>,
     /// The inputs that are already placed. Many hosts and items use the same input.
     placed: Mutex<BTreeMap<String, String>>,
 }
@@ -26,7 +29,8 @@ impl DeployedFiles {
     pub fn new(directory: Directory, place: Place) -> Self {
         let role = |path: &str| Some(path.strip_prefix("roles/")?.split_once('/')?.0.to_owned());
         let roles: BTreeSet<String> = directory.paths().filter_map(role).collect();
-        DeployedFiles { roles: Vec::from_iter(roles), directory, place, placed: Mutex::default() }
+        let (vaults, placed) = Default::default();
+        DeployedFiles { roles: Vec::from_iter(roles), directory, place, vaults, placed }
     }
 }
 
@@ -61,7 +65,16 @@ impl Files for DeployedFiles {
         let input = self.directory.input(path).ok_or_else(|| missing(path))?;
         let place = (self.place)(&input, path)? + if path.ends_with('/') { "/" } else { "" };
         placed.insert(path.to_owned(), place.clone());
+        if let Some(flaw @ SourceFlaw::Encrypted(_)) =
+            self.directory.read(path).and_then(Gap::flaw_of)
+        {
+            self.vaults.lock().unwrap_or_else(PoisonError::into_inner).insert(place.clone(), flaw);
+        }
         Ok(place)
+    }
+
+    fn flaw_of(&self, place: &str) -> Option<SourceFlaw> {
+        self.vaults.lock().unwrap_or_else(PoisonError::into_inner).get(place).cloned()
     }
 }
 

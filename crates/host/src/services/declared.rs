@@ -243,7 +243,8 @@ fn add_parts<'g>(
     };
     for vertex in defined {
         let mut own = Sha256::new();
-        for (name, value) in vertex.fields.iter().filter(|(name, _)| *name != "lock") {
+        let counts = |name: &str| name != "lock" && name != quorate_resources::kind::private::MARK;
+        for (name, value) in vertex.fields.iter().filter(|(name, _)| counts(name)) {
             let value = value.to_json();
             let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
             own.update(format!("{name}\0{text}\0"));

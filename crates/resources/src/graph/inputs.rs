@@ -89,7 +89,7 @@ impl ResourceSpec {
                     "to send the content, read the file with an `output` and use that in \
                      `content`; to send just the path, move `{field}` to `export.set`"
                 );
-                found.push(Diagnostic::warning(self.place(Some(field)), message).with_help(help));
+                found.push(Diagnostic::mistake(self.place(Some(field)), message).with_help(help));
             }
         }
         found

@@ -153,12 +153,13 @@ impl ResourceSpec {
         kind.warnings(&self.id, &self.fields).into_iter().map(|found| self.warning(found)).collect()
     }
 
-    /// Like [`ResourceSpec::warnings`], for a resource of a site. Its braces were templates, so
-    /// they get no warning.
+    /// Like [`ResourceSpec::warnings`], for a resource of a site. There, such a field is a mistake.
+    /// Its braces were templates, so they get no warning.
     pub fn expanded_warnings(&self, kind: &Kind) -> Vec<Diagnostic> {
-        let export = self.export.as_ref().and_then(|it| kind.warning_about(it, &self.fields));
-        let found = (kind.warnings)(&self.id, &self.fields).into_iter().chain(export);
-        found.map(|found| self.warning(found)).collect()
+        let mistake = |found| Diagnostic { severity: Severity::Mistake, ..self.warning(found) };
+        let export = self.export.as_ref().and_then(|_| kind.warning_about_export());
+        let mistakes = (kind.warnings)(&self.id, &self.fields).into_iter().map(mistake);
+        mistakes.chain(export.map(|found| self.warning(found))).collect()
     }
 
     /// Warns where the templates of the export give this host a result that cannot be meant.
@@ -180,22 +181,6 @@ impl ResourceSpec {
             }
         }
         found
-    }
-
-    /// The path of a file whose declared mode keeps other users out.
-    pub fn private_path(&self) -> Option<&str> {
-        kind::str_field(&self.fields, "mode").filter(|mode| !kind::lets_all_read(mode))?;
-        Some(kind::str_field(&self.fields, "path").unwrap_or(self.id.name()))
-    }
-
-    /// Warns if the resource edits a generated password into a file that is not private.
-    pub fn open_password(&self, is_private: impl FnOnce(&str) -> bool) -> Option<Diagnostic> {
-        self.receives.values().find(|it| it.receive.from.kind() == "password")?;
-        let path = kind::str_field(&self.fields, "file").unwrap_or(self.id.name());
-        let message = format!("all users may be able to read the password in {path}");
-        let found = FieldError { field: None, message, help: Some(kind::RESTRICT_FILE.to_owned()) };
-        (matches!(self.id.kind(), "line" | "setting") && !is_private(path))
-            .then(|| self.warning(found))
     }
 
     /// Whether the resource only stands in for one whose fields are not known.

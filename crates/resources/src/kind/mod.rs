@@ -32,6 +32,7 @@ mod path_filter;
 mod paths;
 pub(crate) mod permits;
 mod preview;
+pub mod private;
 pub(crate) mod refreshes;
 pub(crate) mod relations;
 pub(crate) mod replaced;
@@ -320,26 +321,14 @@ impl Kind {
         fields: &Fields,
         export: &Export,
     ) -> Vec<FieldError> {
-        let mut warnings = Vec::from_iter(self.warning_about(export, fields));
+        let mut warnings = Vec::from_iter(self.warning_about_export());
         braces::in_export(self, id, fields, export, &mut warnings);
         warnings
     }
 
-    /// The warning about an export that does not depend on its templates.
-    pub(crate) fn warning_about(&self, export: &Export, fields: &Fields) -> Option<FieldError> {
-        let terms = &export.terms;
-        let is_listed = terms.only.as_ref().is_none_or(|only| only.iter().any(|it| it == "mode"));
-        let mode = terms.set.get("mode").or(fields.get("mode").filter(|_| is_listed));
-        let is_open = [&file::KIND, &crate::kinds::line::KIND, &crate::kinds::setting::KIND]
-            .iter()
-            .any(|it| it.name == self.name)
-            && terms.seal.iter().any(|field| field == "content" || field == "value")
-            && !matches!(mode, Some(Value::Str(mode)) if !lets_all_read(mode));
-        let open = (
-            "all users of a recipient may be able to read the sealed text in its file",
-            RESTRICT_FILE,
-        );
-        let (message, help) = self.export_warning.or(is_open.then_some(open))?;
+    /// The warning that every export of this kind gets.
+    pub(crate) fn warning_about_export(&self) -> Option<FieldError> {
+        let (message, help) = self.export_warning?;
         Some(FieldError { field: None, message: message.to_owned(), help: Some(help.to_owned()) })
     }
 
@@ -783,9 +772,6 @@ pub fn needs_root(action: &str) -> Result<(), String> {
 pub fn lets_all_read(mode: &str) -> bool {
     file::Mode::parse(mode).is_some_and(|mode| mode.apply(0o644, false) & 0o004 != 0)
 }
-
-/// The next step after a warning about a secret in a file that all can read.
-pub const RESTRICT_FILE: &str = "set its `mode` and `owner` with a `file` resource";
 
 /// The next step after an attempt to give one resource several names.
 pub const REPEAT: &str = "for several names, write `- {name: \"{{ item }}\", for_each: [A, B]}`";

@@ -139,7 +139,7 @@ struct SharedNotes {
     skipped: Mutex<BTreeMap<ResourceId, &'static str>>,
     /// The warnings that each resource has logged.
     warnings: Mutex<BTreeMap<ResourceId, Vec<String>>>,
-    /// The files that an edit creates for their owner alone, because they get a secret.
+    /// The files that are created for their owner alone, because an edit adds private content.
     private_files: Mutex<BTreeSet<PathBuf>>,
     /// Whether the host runs its deploy because a later one was rolled back.
     has_returned: std::sync::atomic::AtomicBool,

@@ -6,15 +6,15 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::fs::{File, Metadata};
+use std::fs::{File, Metadata, Permissions};
 use std::io::{self, Read, Write};
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use super::account::rules;
-use super::file::privacy;
+use super::file::{Mode, privacy};
 use super::lines;
 use crate::kind::{COPY_BYTES_MAX, Context, Outcome, Preview, Replaced, Validation, Watch};
 use crate::ledger::{Effect, Job, Notes, Part, Reverted, Swapped, digest};
@@ -110,6 +110,17 @@ pub(super) fn part(
     plan: impl Fn(&[u8]) -> Plan,
     note: impl Fn(&mut Notes<'_>, &[u8], Option<&[u8]>),
 ) -> Result<Outcome, String> {
+    content_part(path, false, cx, plan, note)
+}
+
+/// Like [`part`]. If the new content `is_private`, the edit does not let all users read it.
+pub(super) fn content_part(
+    path: &Path,
+    is_private: bool,
+    cx: &Context,
+    plan: impl Fn(&[u8]) -> Plan,
+    note: impl Fn(&mut Notes<'_>, &[u8], Option<&[u8]>),
+) -> Result<Outcome, String> {
     let mut target = path.to_owned();
     if cx.within.is_none() && path.is_symlink() {
         target = behind_link(path).map_err(|error| {
@@ -118,6 +129,10 @@ pub(super) fn part(
     }
 
     let at = ConfinedPath { path: &target, within: cx.within.as_deref() };
+    let declared = is_private.then(|| cx.in_graph.mode_of(path).and_then(Mode::parse)).flatten();
+    let may_be_open = !is_private || declared.as_ref().is_some_and(privacy::grants_reading);
+    // The mode that the file has when its `file` resource has run, which may be later.
+    let final_mode = |now| declared.as_ref().map_or(now, |mode| mode.apply(now, false));
     let swapped = RefCell::new(None::<Swapped>);
     let plan = |old: &[u8]| match &cx.replaces {
         Some(edits) => {
@@ -127,6 +142,22 @@ pub(super) fn part(
     };
     let overwritten = RefCell::new(None::<Vec<u8>>);
     let save = |old: Option<&[u8]>, new: Option<&[u8]>| {
+        if new.is_some()
+            && !may_be_open
+            && let Some(Snapshot { file, found, .. }) = read(&at)?
+            && !privacy::is_private(found.mode())
+        {
+            let mode = found.mode() & final_mode(found.mode());
+            if !privacy::is_private(mode) {
+                return Err(format!("cannot edit {}: {}", path.display(), privacy::IS_OPEN));
+            }
+            // The edit notices the new mode, and starts over.
+            if cx.apply {
+                file.set_permissions(Permissions::from_mode(mode))
+                    .map_err(|error| explain(path, &error))?;
+            }
+        }
+
         let lost = old.zip(new).filter(|(old, new)| needs_copy(old, new, cx));
         overwritten.replace(lost.map(|(old, _)| old.to_vec()));
 
@@ -162,8 +193,8 @@ pub(super) fn part(
         staged.map_or(Ok(()), |(validation, new)| validation.stage(at, Some(&digest(new))))
     };
     let mut new_file = at.new_file();
-    if cx.in_graph.notes.is_private_file(path) {
-        new_file.mode = 0o600;
+    if is_private || cx.in_graph.notes.is_private_file(path) {
+        new_file.mode = privacy::OWNER_ONLY;
     } else if let Some(mode) = privacy::kept_mode(path, cx.recorder.as_deref()) {
         new_file.mode = mode;
     }
@@ -357,7 +388,6 @@ fn lock_of(path: &Path) -> Arc<Mutex<()>> {
 mod tests {
     use std::cell::Cell;
     use std::fs;
-    use std::os::unix::fs::PermissionsExt;
 
     use super::*;
 

@@ -16,7 +16,7 @@ use super::exec;
 use crate::kind::fields::Reader;
 use crate::kind::{
     Conduct, Context, FieldDef, FieldError, Harm, Kind, Outcome, Power, Relations, Resource, Watch,
-    led_to,
+    led_to, private,
 };
 use crate::machine::atomic_write::blocking;
 use crate::machine::process::{self, Limits, Line, OUTPUT_MAX};
@@ -71,13 +71,14 @@ fn build(_: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Field
         limits: Limits { time: exec::timeout(&mut reader), signal: Signal::SIGTERM },
         watch_files: reader.absolutes("watchfiles"),
     });
-    let sources =
-        [("file", file), ("cmd", command), ("value", reader.raw("value").map(Output::Text))];
+    let is_private = private::is_marked(fields);
+    let text = reader.raw("value").map(|text| Output::Text { text, is_private });
+    let sources = [("file", file), ("cmd", command), ("value", text)];
     let mut sources = sources.into_iter().filter_map(|(field, source)| Some((field, source?)));
     let help = "set exactly one of `file`, `cmd` and `value`";
     let (first, output) = sources.next().unwrap_or_else(|| {
         reader.refuse("value", "the output has no source".to_owned(), help);
-        ("value", Output::Text(String::new()))
+        ("value", Output::Text { text: String::new(), is_private: false })
     });
     for (field, _) in sources {
         reader.refuse(field, format!("`{first}` and `{field}` cannot be used together"), help);
@@ -89,17 +90,24 @@ fn build(_: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Field
 enum Output {
     File { path: PathBuf },
     Command { line: Box<Line>, limits: Limits, watch_files: Vec<PathBuf> },
-    Text(String),
+    Text { text: String, is_private: bool },
 }
 
 impl Output {
+    fn is_private(&self) -> bool {
+        match self {
+            Output::File { path } => !path.metadata().is_ok_and(|found| found.mode() & 0o004 != 0),
+            Output::Command { .. } => false,
+            Output::Text { is_private, .. } => *is_private,
+        }
+    }
+
     /// To hide each output everywhere would also hide names, addresses and versions.
     fn hide_if_sensitive(&self, id: &ResourceId, text: &str) {
-        let is_private = |path: &Path| path.metadata().is_ok_and(|it| it.mode() & 0o004 == 0);
         if secrets::is_public(text) {
             return;
         }
-        if matches!(self, Output::File { path } if is_private(path)) {
+        if self.is_private() {
             secrets::keep(&id.to_string(), text);
         } else if secrets::tokens(text).next().is_some() {
             secrets::keep_suspected(&id.to_string(), text);
@@ -128,7 +136,7 @@ impl Resource for Output {
             Output::Command { watch_files, .. } => {
                 watch_files.iter().map(|one| watch(one, true)).collect()
             }
-            Output::Text(_) => Vec::new(),
+            Output::Text { .. } => Vec::new(),
         }
     }
 
@@ -142,7 +150,7 @@ impl Resource for Output {
                 Some(Relations { after: vec![path.clone()], ..Relations::default() })
             }
             Output::Command { line, .. } => Relations::of_accounts(line.user.as_deref(), None),
-            Output::Text(_) => None,
+            Output::Text { .. } => None,
         }
     }
 
@@ -169,11 +177,14 @@ impl Resource for Output {
                 let text = ended.stdout.whole().ok_or(TOO_LONG).and_then(text_of);
                 text.map_err(|why| format!("the output of `{line}` {why}"))?
             }
-            Output::Text(text) => {
+            Output::Text { text, .. } => {
                 text_of(text.as_bytes()).map_err(|why| format!("`value` {why}"))?
             }
         };
         self.hide_if_sensitive(cx.in_graph.id(), &text);
+        if self.is_private() {
+            cx.outbox.put(private::MARK, Value::Bool(true));
+        }
         cx.outbox.put("value", Value::Str(text));
         Ok(Outcome::Unchanged)
     }
@@ -319,7 +330,7 @@ mod tests {
     fn public_key_is_no_secret_and_a_token_is_only_suspected() {
         let private = tempfile::NamedTempFile::new().unwrap();
         let file = Output::File { path: private.path().to_owned() };
-        let open = Output::Text(String::new());
+        let open = Output::Text { text: String::new(), is_private: false };
         for (output, text, is_hidden, is_certain) in [
             (&open, "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5 root@h1", false, false),
             (&file, "ssh-rsa AAAAB3NzaC1yc2EAAAADAQAB root@h1", false, false),

@@ -14,7 +14,7 @@ use async_trait::async_trait;
 
 use crate::kind::fields::Reader;
 use crate::kind::{
-    Conduct, Context, FieldDef, FieldError, Harm, Kind, Outcome, Power, Resource, Watch,
+    Conduct, Context, FieldDef, FieldError, Harm, Kind, Outcome, Power, Resource, Watch, private,
 };
 use quorate_base::ident::ResourceId;
 use quorate_base::secrets;
@@ -41,10 +41,12 @@ const CONDUCT: Conduct =
 pub(super) static KIND: Kind =
     Kind { sends: SENDS, sealable: &[ANY], ..Kind::new(VALUE, CONDUCT, FIELDS, build) };
 
-/// Marks the fields of a `value` as secret. Other kinds pass on no field, and so need no mark.
+/// Marks the fields of a `value` as secret, and the content of another kind as private.
 pub fn mark_secret(kind: &Kind, fields: &mut Fields) {
     if kind.name() == VALUE {
         fields.insert(SECRET, Value::Bool(true));
+    } else {
+        private::mark(kind.name(), fields);
     }
 }
 
@@ -52,13 +54,15 @@ fn build(_: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Field
     let reader = Reader::new(fields);
     let any = reader.raw(ANY);
     let is_secret = fields.contains_key(SECRET);
-    reader.done(Arc::new(Handed { any, is_secret }) as Arc<dyn Resource>)
+    reader.done(Arc::new(Handed { any, is_secret, is_private: private::is_marked(fields) })
+        as Arc<dyn Resource>)
 }
 
 #[derive(Debug)]
 struct Handed {
     any: Option<String>,
     is_secret: bool,
+    is_private: bool,
 }
 
 #[async_trait]
@@ -80,6 +84,8 @@ impl Resource for Handed {
             if self.is_secret {
                 secrets::keep(&cx.in_graph.id().to_string(), any);
                 cx.outbox.put(SECRET, Value::Bool(true));
+            } else if self.is_private {
+                cx.outbox.put(private::MARK, Value::Bool(true));
             }
             for sent in SENDS {
                 cx.outbox.put(sent.name, Value::Str(any.clone()));

@@ -36,6 +36,7 @@ pub(super) struct Taint {
     /// The names of the variables.
     pub(super) secrets: BTreeSet<String>,
     pub(super) outputs: BTreeSet<ResourceId>,
+    pub(super) has_private_output: bool,
     /// Whether the value is made from a placeholder.
     pub(super) is_unknown: bool,
     /// Whether one of the secrets holds a map whose keys are known.
@@ -51,7 +52,12 @@ impl Taint {
         self.secrets.is_empty() && self.outputs.is_empty()
     }
 
+    pub(super) fn is_private(&self) -> bool {
+        self.has_private_output || !self.secrets.is_empty()
+    }
+
     pub(super) fn add(&mut self, other: &Taint) {
+        self.has_private_output |= other.has_private_output;
         self.secrets.extend(other.secrets.iter().cloned());
         self.outputs.extend(other.outputs.iter().cloned());
         self.is_unknown |= other.is_unknown;

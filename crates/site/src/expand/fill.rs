@@ -20,7 +20,7 @@ use super::masks::hides_something;
 use super::read::Role;
 use super::template_choice::TemplateChoice;
 use super::values::brief;
-use super::{Files, Source, missing_files};
+use super::{Files, Source, SourceFlaw, missing_files, privacy};
 use crate::yaml::findings::Findings;
 use crate::yaml::program::edges;
 use crate::yaml::program::resource::{self, ReadSoFar};
@@ -31,8 +31,8 @@ use quorate_base::diag::{Diagnostic, Sources, Span, without_details};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 use quorate_resources::graph::{Built, EdgeSpec, ResourceSpec};
-use quorate_resources::kind::{self, FieldType, Kind};
-use quorate_template::{Bindings, Dialect, FullRule, Template, Value, Wanted, Work};
+use quorate_resources::kind::{self, FieldType, Kind, private};
+use quorate_template::{Bindings, Dialect, FullRule, Template, Value, Wanted, Work, matching};
 
 /// How many resources a host can have. A loop can have as many items.
 pub(super) const RESOURCES_MAX: usize = 100_000;
@@ -186,11 +186,17 @@ pub(super) fn build(
     found.into_iter()
 }
 
-/// Warns about a `source` that is not what it seems, such as an encrypted file.
+/// Finds a `source` that is not what it seems, such as an encrypted file.
 fn flaw_of_source(spec: &ResourceSpec, files: &dyn Files) -> Option<Diagnostic> {
     let place = kind::str_field(&spec.fields, "source")?;
     let flaw = files.flaw_of(place).filter(|_| !spec.fields.contains_key("symlink"))?;
-    Some(Diagnostic::warning(spec.place(Some("source")), format!("{}: `source` {flaw}", spec.id)))
+    let (span, message) =
+        (spec.place(Some("source")), |why| format!("{}: `source` {why}", spec.id));
+    Some(match flaw {
+        SourceFlaw::Encrypted(why) => Diagnostic::mistake(span, message(why))
+            .with_help("to copy it as it is, write `fragments: [PATH]` in place of `source`"),
+        SourceFlaw::Incomplete(why) => Diagnostic::warning(span, message(why)),
+    })
 }
 
 pub(super) fn is_hidden(spec: &ResourceSpec) -> bool {
@@ -617,16 +623,14 @@ impl<'a> Filler<'a> {
         let (mut spec, is_damaged) = spec?;
         let Context { source, role, is_preview, .. } = self.context;
         let is_damaged = is_damaged || has_failed;
-        if !self.taint.secrets.is_empty() {
+        if !self.taint.secrets.is_empty() && kind.name() == kind::value::VALUE {
             kind::value::mark_secret(kind, &mut spec.fields);
+        } else if self.has_private_content(kind.name(), Consumer::Resource) {
+            private::mark(kind.name(), &mut spec.fields);
         }
         let found = build(kind, &mut spec, is_damaged, (&*source.files, &role.folder));
         self.add_about_fields(found.filter(|_| !has_failed), open);
-        self.check_export(&spec);
-        // After an error, a declared mode can be missing.
-        let has_mode =
-            spec.fields.contains_key("mode") || (is_damaged && open.field("mode").is_some());
-        self.check_mode(&spec.id, spec.span, has_mode, Consumer::Resource);
+        self.seal_private_fields(kind, &mut spec);
         let error = self.sink.found.iter().find(|found| found.is_error());
         if let Some(error) = error {
             stand_in(&mut spec, Some(&one_line(error, self.context.scope.sources)), false);
@@ -638,32 +642,24 @@ impl<'a> Filler<'a> {
         Some(spec)
     }
 
-    /// Checks that an export seals each field that has a secret.
-    fn check_export(&mut self, spec: &ResourceSpec) {
-        let Some(terms) = spec.export.as_ref().map(|export| &export.terms) else { return };
+    fn seal_private_fields(&mut self, kind: &Kind, spec: &mut ResourceSpec) {
         for Tainted { field, consumer, span, taint } in &self.tainted {
-            let is_listed =
-                terms.only.as_ref().is_none_or(|only| only.iter().any(|it| it == field));
-            let is_published =
-                *consumer == Consumer::Export || (is_listed && !terms.set.contains_key(*field));
-            if let Some(secret) = taint.secrets.first().filter(|_| is_published)
-                && !terms.seal.contains(*field)
+            let Some(export) = &spec.export else { return };
+            if (*consumer == Consumer::Export || privacy::is_published(&export.terms, field))
+                && let Err(found) = privacy::seal(kind, spec, (field, *span), taint)
             {
-                let message = format!("{} exports the secret {secret} in `{field}`", spec.id);
-                let help = format!("add `seal: [{field}]` and `to: [HOST]` under `export`");
-                self.sink.add(Diagnostic::error(*span, message).with_help(help));
+                self.sink.add(found);
             }
         }
     }
 
-    fn check_mode(&mut self, id: &ResourceId, span: Span, has_mode: bool, consumer: Consumer) {
-        let has_secret = |it: &Tainted| {
-            it.consumer == consumer && it.field == "content" && !it.taint.secrets.is_empty()
+    /// A preview writes nothing, so it needs no mark.
+    fn has_private_content(&self, kind: &str, consumer: Consumer) -> bool {
+        let is_content = |tainted: &&Tainted| {
+            tainted.consumer == consumer && private::content_field(kind) == Some(tainted.field)
         };
-        if id.kind() == "file" && !has_mode && self.tainted.iter().any(has_secret) {
-            let found = Diagnostic::error(span, format!("{id} contains a secret but has no mode"));
-            self.sink.add(found.with_help("add `mode: \"0600\"`"));
-        }
+        let mut contents = self.tainted.iter().filter(is_content);
+        !self.context.is_preview && contents.any(|content| content.taint.is_private())
     }
 
     fn edge(&mut self, open: &Open) -> Option<EdgeSpec> {
@@ -680,19 +676,17 @@ impl<'a> Filler<'a> {
         self.add_about_fields(read.found.into_iter(), open);
         let mut rule = found?;
         self.bindings.is_hidden = !self.taint.is_empty();
-        rule.bindings = Some(Arc::new(std::mem::take(&mut self.bindings)));
-        let (id, fields, scope) = match &rule.gather {
+        self.bindings.is_private = match &rule.gather {
             Some(gather) => {
                 rule.last &= open.field("final").is_some();
-                (gather.id.clone(), &gather.fields, quorate_template::matching::Scope::Gather)
+                self.has_private_content(gather.id.kind(), Consumer::Rule(matching::Scope::Gather))
             }
             None => {
-                let id = ResourceId::new(rule.kinds.first()?.as_str(), &*rule.id);
-                (id, &rule.set, quorate_template::matching::Scope::Export)
+                let consumer = Consumer::Rule(matching::Scope::Export);
+                rule.kinds.iter().any(|kind| self.has_private_content(kind.as_str(), consumer))
             }
         };
-        let has_mode = fields.contains_key("mode") && !rule.unset.iter().any(|it| it == "mode");
-        self.check_mode(&id, rule.span, has_mode, Consumer::Rule(scope));
+        rule.bindings = Some(Arc::new(std::mem::take(&mut self.bindings)));
         Some(rule)
     }
 

@@ -11,6 +11,7 @@ use super::template_choice::TemplateChoice;
 use crate::yaml::tree::node::{Data, Entry, Key, Node, Weight};
 use quorate_base::diag::{Diagnostic, Sources, Span};
 use quorate_base::facts;
+use quorate_resources::kind::private;
 use quorate_resources::kind::value::VALUE;
 use quorate_resources::kind::{FieldDef, FieldType, Kind};
 use quorate_template::{
@@ -121,6 +122,14 @@ impl Purpose {
                 let message = format!("`{}` cannot contain the secret {secret}", field.name);
                 let help = "write the secret to a file, and read it there";
                 Err(Diagnostic::error(place(), message).with_help(help))
+            }
+            (Usage::Field(kind, field), _)
+                if taint.has_private_output && !private::is_safe_in(kind, field.name) =>
+            {
+                let (name, outputs) = (field.name, taint.names());
+                let message =
+                    format!("`{name}` would show the private value of {outputs} to others");
+                Err(Diagnostic::error(place(), message).with_help(private::READ_OPENLY))
             }
             _ => Ok(()),
         }
@@ -369,7 +378,7 @@ impl Reader<'_> {
         let field = |entry: &Entry| {
             let Key { text, span } = &entry.key;
             if text.contains("{{") {
-                let found = Diagnostic::warning(*span, "a key is never a template");
+                let found = Diagnostic::mistake(*span, "a key is never a template");
                 self.sink.add(found.with_help("compute the whole map: \"{{ {'KEY': VALUE} }}\""));
             }
             Field { key: text.to_string(), span: *span, form: value(self, entry) }

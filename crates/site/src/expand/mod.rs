@@ -26,6 +26,7 @@
 //! | `undo_keys` | the keys `gone`, `rollback`, `forget` and `undocmd` |
 //! | `exports` | finds the mistakes in exports that no host may get |
 //! | `exposure`, `lint`, `differences` | warn about the ways of secrets, and surprising values |
+//! | `privacy` | seals the private fields of an export |
 //! | `explain` | says where a value or a resource comes from |
 
 mod assemble;
@@ -48,6 +49,7 @@ mod masks;
 pub mod mcl;
 mod missing_files;
 mod patch;
+mod privacy;
 mod read;
 mod reuse;
 mod samples;
@@ -119,9 +121,8 @@ pub trait Files: Send + Sync {
         Vec::new()
     }
 
-    /// Why a host cannot use the file at a place from [`Files::locate`] as it is. The text
-    /// continues a sentence about the file.
-    fn flaw_of(&self, _place: &str) -> Option<String> {
+    /// Why a host cannot use the file at a place from [`Files::locate`] as it is.
+    fn flaw_of(&self, _place: &str) -> Option<SourceFlaw> {
         None
     }
 
@@ -145,6 +146,15 @@ pub trait Files: Send + Sync {
     fn shown(&self, path: &str) -> String {
         path.to_owned()
     }
+}
+
+/// Why a file is not what it seems. Each text continues a sentence about the file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SourceFlaw {
+    /// It is a vault of Ansible.
+    Encrypted(String),
+    /// It only stands for its content. `--allow-incomplete` accepts that.
+    Incomplete(String),
 }
 
 /// A compiled site without mistakes in its syntax and its names.
@@ -192,6 +202,8 @@ pub struct Reading {
 pub enum Roles {
     /// Only the roles that the site uses.
     Used,
+    /// The same roles. The files that they copy are searched for mistakes too.
+    Reviewed,
     /// Also the other roles. Each of them gets a warning.
     All,
 }
@@ -215,6 +227,8 @@ pub struct Private {
     pub secrets: BTreeMap<String, Result<String, String>>,
     /// The last value of each `output` resource.
     pub outputs: BTreeMap<ResourceId, String>,
+    /// The outputs whose value is private.
+    pub private_outputs: BTreeSet<ResourceId>,
 }
 
 /// A variable that an override sets from an age file.

@@ -109,7 +109,7 @@ impl Source {
     /// file among `files`.
     pub fn read(name: &str, text: String, files: Arc<dyn Files>, roles: Roles) -> Reading {
         let mut reader = Reader::new(&*files);
-        reader.reads_sources = roles == Roles::All;
+        reader.reads_sources = roles != Roles::Used;
         let site = reader.graph_file(name, text, roles);
         reader.finish(site, files.clone())
     }
@@ -521,7 +521,7 @@ impl Reader<'_> {
         let file = loaded.ok()?;
         if has_script {
             let found =
-                Diagnostic::warning(file, format!("{script} is ignored, because this file exists"));
+                Diagnostic::mistake(file, format!("{script} is ignored, because this file exists"));
             self.sink.add(found.with_help("remove one of the two"));
         }
         let root = self.parse_optional(file)?;

@@ -58,7 +58,7 @@ enum FileAnswer {
     Content(String, Result<Vec<u8>, String>),
     Place(String, Result<String, String>),
     Names(String, Vec<String>),
-    Flaw(String, Option<String>),
+    Flaw(String, Option<super::SourceFlaw>),
     Roles(Vec<String>),
 }
 
@@ -116,7 +116,7 @@ impl Files for NotedFiles {
         names
     }
 
-    fn flaw_of(&self, place: &str) -> Option<String> {
+    fn flaw_of(&self, place: &str) -> Option<super::SourceFlaw> {
         let flaw = self.files.flaw_of(place);
         self.note(FileAnswer::Flaw(place.to_owned(), flaw.clone()));
         flaw

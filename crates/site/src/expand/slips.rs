@@ -1,4 +1,4 @@
-//! Warns about valid texts of a site that mean something else than they seem to.
+//! Finds valid texts of a site that mean something else than they seem to.
 
 use super::declaration::Open;
 use super::read::{Reader, find};
@@ -9,8 +9,8 @@ use quorate_resources::kind::file::clean;
 use quorate_template::is_template;
 
 impl Reader<'_> {
-    fn warn(&mut self, span: Span, message: &str, help: &str) {
-        self.sink.add(Diagnostic::warning(span, message).with_help(help));
+    fn mistake(&mut self, span: Span, message: &str, help: &str) {
+        self.sink.add(Diagnostic::mistake(span, message).with_help(help));
     }
 
     /// Checks a list of hosts for the habits of other tools.
@@ -26,26 +26,29 @@ impl Reader<'_> {
                 if !group.patterns.iter().any(|pattern| pattern == name) {
                     let help = match key {
                         "groups" => "a group cannot contain a group; repeat its hosts".to_owned(),
-                        _ => format!("to select the group, write `{key}: {{groups: {name}}}`"),
+                        _ => format!(
+                            "to select the group, write `{key}: {{groups: {name}}}`; for the \
+                             host, write \"{{{name}}}\""
+                        ),
                     };
-                    self.warn(
+                    self.mistake(
                         item.span,
                         &format!("`{name}` means a host here, not the group"),
                         &help,
                     );
                 }
             } else if name == "all" {
-                self.warn(
+                self.mistake(
                     item.span,
                     "`all` means a host with this name",
-                    "for all hosts, write \"*\"",
+                    "for all hosts, write \"*\"; for that host, write \"{all}\"",
                 );
             } else if name.starts_with('!') {
                 let help = "to leave out a host, write `if: me.host != 'NAME'`";
-                self.warn(item.span, "a name that starts with `!` matches no host", help);
+                self.mistake(item.span, "a name that starts with `!` matches no host", help);
             } else if name.contains('[') && name.contains(':') {
                 let help = "write a pattern such as \"web0[1-9]\", or list the hosts";
-                self.warn(
+                self.mistake(
                     item.span,
                     "the brackets match one character, not a range of numbers",
                     help,
@@ -64,7 +67,7 @@ impl Reader<'_> {
         {
             let help =
                 "write `{{ NAME }}` in place of `<%= @NAME %>`, and end the file's name in .j2";
-            self.warn(template.span, "a template is Jinja, so `<% … %>` stays as it is", help);
+            self.mistake(template.span, "a template is Jinja, so `<% … %>` stays as it is", help);
         }
         if self.reads_sources
             && let Some(source) =
@@ -72,7 +75,7 @@ impl Reader<'_> {
             && let Some(name) = source.text().and_then(|path| self.variable_in_file(path))
         {
             let message = format!("`source` copies this file as it is, although it reads `{name}`");
-            self.warn(source.span, &message, traps::USE_TEMPLATE);
+            self.mistake(source.span, &message, traps::USE_TEMPLATE);
         }
     }
 
@@ -83,16 +86,16 @@ impl Reader<'_> {
 
         if *plain && text.is_empty() {
             let help = "put a text that starts with `#` in quotes; for an empty file, write \"\"";
-            self.warn(key.span, "`content` has no value, so it has no effect", help);
+            self.mistake(key.span, "`content` has no value, so it has no effect", help);
         } else if *plain && written.trim().contains('\n') {
-            self.warn(
+            self.mistake(
                 key.span,
                 "YAML joins these lines into one",
-                "to keep the lines, write `content: |`",
+                "to keep the lines, write `content: |`; to join them, write `content: >-`",
             );
         } else if text.ends_with("\\n") && !written.starts_with('"') && !text.contains('\n') {
-            let help = "for a line break, put the text in double quotes";
-            self.warn(value.span, "`\\n` stays a backslash and a letter here", help);
+            let help = "for a line break, put the text in double quotes; there, `\\\\n` keeps both";
+            self.mistake(value.span, "`\\n` stays a backslash and a letter here", help);
         }
     }
 
@@ -124,11 +127,8 @@ impl Reader<'_> {
     pub(super) fn check_loop(&mut self, open: &Open) {
         let Some(list) = &open.for_each else { return };
         if !open.forms().flat_map(|form| form.reads()).any(|read| read.root == "item") {
-            self.warn(
-                list.span,
-                "nothing reads the items of `for_each`",
-                "use \"{{ item }}\" in `name`",
-            );
+            let found = Diagnostic::warning(list.span, "nothing reads the items of `for_each`");
+            self.sink.add(found.with_help("use \"{{ item }}\" in `name`"));
         }
     }
 
@@ -139,7 +139,7 @@ impl Reader<'_> {
             let quoted = compared.trim_start_matches(['=', ' ']).strip_prefix(['\'', '"']);
             if quoted.is_some_and(|name| name.starts_with(char::is_uppercase)) {
                 let help = "write the `ID` from /etc/os-release, such as 'debian' or 'rhel'";
-                return self.warn(span, "`me.facts.os` is always in lower case", help);
+                return self.mistake(span, "`me.facts.os` is always in lower case", help);
             }
         }
     }

@@ -11,10 +11,11 @@ use super::fill::{self, Context, Expanded, ITEM_BYTES, Made, RESOURCES_MAX};
 use super::form::hash;
 use super::patch::Assembled;
 use super::values::{HostValues, with_defaults};
-use super::{Expansion, Host, OUTPUT, Source, assemble, undo_keys};
+use super::{Expansion, Host, OUTPUT, Secret, Source, assemble, undo_keys};
 use crate::yaml::program::checks::Passed;
 use quorate_base::diag::{self, Diagnostic, Span};
 use quorate_base::ident::ResourceId;
+use quorate_base::secrets::age::SecretFlaw;
 use quorate_base::spec::UndoPolicy;
 use quorate_resources::graph::{PackageOrder, ResourceSpec};
 use quorate_template::{Dialect, Value, Work};
@@ -161,8 +162,13 @@ impl Source {
         let waits = host.private.is_some() && !memo.mcl.awaited().is_empty();
         if !waits && !expansion.findings.iter().any(Diagnostic::is_error) {
             expansion.findings.extend(walk.warnings());
-            let cut = host.private.map(|private| self.cut_lines(&walk.values.secrets(), private));
-            expansion.findings.extend(cut.unwrap_or_default());
+            let own = walk.values.secrets();
+            let flaw_of = |secret: &Secret| match host.private {
+                _ if !own.contains(&secret) => None,
+                Some(private) => SecretFlaw::of(private.secrets.get(&secret.path)?.as_ref().ok()?),
+                None => SecretFlaw::of_encrypted(&secret.encrypted),
+            };
+            expansion.findings.extend(self.secret_mistakes(&flaw_of));
         }
         expansion.findings.extend_from_slice(&walk.work.warnings);
         let key = |found: &Diagnostic| (found.span.start, found.message.clone());
@@ -410,8 +416,9 @@ impl Walk<'_> {
         let id = self.qualified(frame, &spec.id);
         let known = host.private.and_then(|private| private.outputs.get(&id)).cloned();
         let stamp = hash(&spec.fields.iter().collect::<Vec<_>>());
+        let has_private_output = host.private.is_some_and(|it| it.private_outputs.contains(&id));
         let (outputs, is_unknown) = (BTreeSet::from([id]), known.is_none());
-        let taint = Taint { outputs, is_unknown, stamp, ..Taint::default() };
+        let taint = Taint { outputs, has_private_output, is_unknown, stamp, ..Taint::default() };
         let value = Value::Str(known.unwrap_or_else(|| taint.placeholder()));
         self.frames[frame].outputs.set(spec.id.name(), Ok((Some(Arc::new(value)), taint)));
     }

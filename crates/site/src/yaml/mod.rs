@@ -69,6 +69,7 @@ fn read_with(
     let program = tree::parser::document(text, sink).map(|root| program::read(kinds, root, sink));
     let mut found = std::mem::take(&mut sink.found);
     let errors = sink.errors;
+    found.iter_mut().for_each(Diagnostic::tolerate);
     tree::syntax_errors::explain(text, &mut found);
     if errors > 0
         && let Some(space) = tree::syntax_errors::strange_space(text)
@@ -94,6 +95,7 @@ fn read_rules(text: &str, mut sink: Findings) -> (Option<Vec<CollectRule>>, Vec<
     let rules = tree::parser::document(text, &mut sink)
         .map(|root| rules::side(kind::all(), &root, &mut sink));
     let Findings { mut found, errors, .. } = sink;
+    found.iter_mut().for_each(Diagnostic::tolerate);
     diag::sort(&mut found);
     (rules.filter(|_| errors == 0), found)
 }

@@ -73,7 +73,7 @@ fn doubt(name: &str, text: &str, node: &Node, sink: &mut Findings) {
             "the curly quotes become part of `{name}`, because YAML recognizes only straight \
                  quotes"
         );
-        let found = Diagnostic::warning(node.span, message);
+        let found = Diagnostic::mistake(node.span, message);
         sink.add(found.with_help(format!("write \"{}\"", brief(inside))));
         return;
     }
@@ -82,7 +82,7 @@ fn doubt(name: &str, text: &str, node: &Node, sink: &mut Findings) {
         let what = syntax_errors::named(&c.to_string()).unwrap_or_default();
         let message = format!("`{name}` begins or ends with {what}, which cannot be seen");
         let help = "remove the character, or write it as an escape sequence in double quotes";
-        sink.add(Diagnostic::warning(node.span, message).with_help(help));
+        sink.add(Diagnostic::mistake(node.span, message).with_help(help));
     }
 }
 

@@ -1,6 +1,6 @@
-//! Warns about valid resources that almost certainly do not do what their author expects.
+//! Finds valid resources that do not do what their author expects.
 //!
-//! A site always gets these warnings. A plain graph file gets them only from `quorate check`.
+//! In a site, these are mistakes. A plain graph file gets warnings, and only from `quorate check`.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -12,8 +12,8 @@ use quorate_base::diag::Diagnostic;
 use quorate_resources::graph::{Program, ResourceSpec};
 use quorate_resources::kind::str_field;
 
-pub(crate) const USE_TEMPLATE: &str =
-    "to fill in its `{{ … }}`, write `template` in place of `source`";
+pub(crate) const USE_TEMPLATE: &str = "to fill in its `{{ … }}`, write `template` in place of \
+     `source`; to copy it as it is, write `fragments: [PATH]`";
 const ADD_SLASH: &str = "for a directory, end the path with a slash";
 
 /// The meta parameters that count milliseconds, each with the smallest plausible number.
@@ -30,7 +30,7 @@ pub(crate) fn check_milliseconds(declaration: &[Entry], sink: &mut Findings) {
         {
             let message = format!("`{name}: {count}` in `meta` means {count} milliseconds");
             let help = format!("add a unit: `{count}s` or `{count}ms`");
-            sink.add(Diagnostic::warning(value.span, message).with_help(help));
+            sink.add(Diagnostic::mistake(value.span, message).with_help(help));
         }
     }
 }
@@ -45,7 +45,7 @@ pub(crate) fn of_resource(spec: &ResourceSpec) -> Vec<Diagnostic> {
     let mut found = Vec::new();
     let mut warn = |field, message: &str, help: &str| {
         let message = format!("{}: {message}", spec.id);
-        found.push(Diagnostic::warning(spec.place(Some(field)), message).with_help(help));
+        found.push(Diagnostic::mistake(spec.place(Some(field)), message).with_help(help));
     };
     let text = |field| str_field(&spec.fields, field).unwrap_or_default();
 
@@ -72,10 +72,18 @@ pub(crate) fn of_resource(spec: &ResourceSpec) -> Vec<Diagnostic> {
     if path.ends_with('/') && owner_may_execute(spec) == Some(false) && !has_any(spec, &["recurse"])
     {
         let message = "with this mode, the owner cannot enter the directory";
-        warn("mode", message, "add the execute bits, as in `0755` or `0700`");
+        warn(
+            "mode",
+            message,
+            "add the execute bits, as in `0755`; if you mean it, write `u=rw,go=`",
+        );
     }
     if path.ends_with('/') && spec.fields.keys().all(|field| field == "path") {
-        warn("path", "nothing creates this directory", "add `state: exists`");
+        warn(
+            "path",
+            "nothing creates this directory",
+            "add `state: exists`, or else `state: undefined`",
+        );
     }
     found
 }
@@ -95,7 +103,7 @@ pub(crate) fn check_parents(program: &Program, sink: &mut Findings) {
         let Some(path) = path_of(child) else { continue };
         for parent in Path::new(path).ancestors().skip(1).filter_map(|it| parents.remove(it)) {
             let message = format!("{} is a regular file, but {} is inside it", parent.id, child.id);
-            let found = Diagnostic::warning(parent.span, message);
+            let found = Diagnostic::mistake(parent.span, message);
             sink.add(found.with_related(child.span, "declared here").with_help(ADD_SLASH));
         }
     }

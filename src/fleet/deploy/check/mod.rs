@@ -228,6 +228,12 @@ pub(crate) async fn check(
         let users = Vec::from_iter(hosts.iter().filter(|host| switches[host].after == Some(id)));
         (id, Parts::of(source.directory.clone(), Some(&source.path), &hosts, &users, known))
     });
+    if let Some((_, source)) = change.new.filter(|(_, source)| !source.keys.is_empty()) {
+        // A template can name a key, also for a host that does not get this deploy.
+        let all = Vec::from_iter(&hosts);
+        let parts = Parts::of(source.directory.clone(), None, &hosts, &all, known);
+        source.must_lack_keys(&parts.used_paths())?;
+    }
     let mut users: BTreeMap<u64, Vec<&HostName>> = BTreeMap::new();
     for (&host, switch) in &switches {
         for id in BTreeSet::from_iter([switch.before, switch.after].into_iter().flatten()) {
@@ -446,6 +452,9 @@ fn compare(
         }
         checked.tries = preview::own_changes(&scene);
         checked.old_failures = old_failures(&scene, switches, known);
+    }
+    if change.new.is_some() {
+        found.refuse_mistakes();
     }
     (checked.mistakes, checked.report) = found.report(Diagnostic::is_error);
     if let Some((id, source)) = change.new {

@@ -86,6 +86,10 @@ impl Files for LocalFiles {
         self.files.names_in(directory)
     }
 
+    fn flaw_of(&self, place: &str) -> Option<quorate_site::expand::SourceFlaw> {
+        self.files.flaw_of(place)
+    }
+
     fn outline_of(&self, secret: &quorate_site::expand::Secret) -> Option<serde_json::Value> {
         self.files.outline_of(secret)
     }
@@ -141,7 +145,8 @@ impl Parts {
             let bytes = directory.read(name).unwrap_or_default();
             let (sources, program, findings) = match read::text(Path::new(name), bytes) {
                 Ok(text) if is_site(&text) => {
-                    let reading = Source::read(name, text, site_files.clone(), Roles::Used);
+                    let roles = if local.is_some() { Roles::Reviewed } else { Roles::Used };
+                    let reading = Source::read(name, text, site_files.clone(), roles);
                     sites.extend(reading.source.map(|source| (name.to_owned(), source)));
                     (reading.sources, None, reading.findings)
                 }
@@ -186,6 +191,13 @@ impl Parts {
         let (inputs, origins) =
             std::mem::take(&mut *found.lock().unwrap_or_else(PoisonError::into_inner));
         Parts { directory, files, expanded, sites, inputs, origins }
+    }
+
+    /// The paths of the files that a graph file or a resource names.
+    pub(super) fn used_paths(&self) -> BTreeSet<&str> {
+        let read = self.sites.values().flat_map(Source::paths);
+        let used = self.origins.values().flatten().chain(read).chain(self.files.keys());
+        used.map(String::as_str).collect()
     }
 
     /// The graph file of this host.

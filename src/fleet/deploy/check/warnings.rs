@@ -26,10 +26,8 @@ pub(super) fn of(parts: &Parts, private: &BTreeSet<String>, known: &Known) -> St
     let unmatched = parts.sites.values().map(|site| selectors::warnings(site, &hosts));
     let graphs = parts.files.values();
     let graphs = graphs.flat_map(|part| [unused_entries(part, &hosts), exposed_secret(part)]);
-    let read = parts.sites.values().flat_map(|site| site.paths());
-    let used = parts.origins.values().flatten().chain(read).map(String::as_str);
-    let used: BTreeSet<&str> = used.chain([SEALED_FILE]).collect();
-    let is_unused = |path: &&str| !used.contains(path) && !parts.files.contains_key(*path);
+    let used = parts.used_paths();
+    let is_unused = |path: &&str| !used.contains(path) && *path != SEALED_FILE;
     let unused: Vec<&str> = parts.directory.paths().filter(is_unused).collect();
     let files = [
         opened_files(parts, private),
@@ -185,10 +183,11 @@ fn opened_files(parts: &Parts, private: &BTreeSet<String>) -> Option<String> {
         let inputs = parts.origins.range(path.clone()..).take_while(|(place, _)| is_meant(place));
         opened.extend(inputs.flat_map(|(_, files)| files).filter(|file| private.contains(*file)));
     }
+    opened.retain(|file| parts.directory.mode(file) & 0o004 != 0);
     (!opened.is_empty()).then(|| {
         format!(
-            "warning: private here, but readable by all users on the hosts: {}; a deploy does not \
-             keep permissions, so set `mode` on the resource\n",
+            "warning: private here, but readable by all users on the hosts: {}; your whole site \
+             is private, so set `mode` on the resource\n",
             paths(opened)
         )
     })

@@ -14,6 +14,7 @@ use self::git::Tracked;
 pub(crate) use self::git::{checkout, lacks};
 use self::walk::{Entry, Listing};
 use crate::fleet::CommandError;
+use crate::fleet::connection::portable;
 use crate::fleet::deploy::{NOTHING_DEPLOYED, failed};
 use quorate_base::ident::{HostName, counted, shown_up_to};
 use quorate_exchange::deploy::contents::{Gap, Unwanted};
@@ -30,6 +31,8 @@ pub(crate) struct Source {
     pub(crate) directory: Directory,
     /// The files that other users cannot read on this machine.
     pub(crate) private: BTreeSet<String>,
+    /// The logins and private keys that no resource names without a template.
+    pub(crate) keys: BTreeSet<String>,
     /// The directory or the single file, as the user has named it.
     pub(crate) path: PathBuf,
     /// The result of [`checkout`]. Git is slow, so only the commands that need it fill it in.
@@ -49,7 +52,25 @@ fn has_age_key(bytes: &[u8]) -> bool {
     bytes.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).any(is_key)
 }
 
+/// Whether a file has a login, or a private key in PEM or in OpenPGP's armour.
+fn has_login_or_key(bytes: &[u8]) -> bool {
+    let is_key = |block: &str| {
+        let (label, _) = block.split_once("-----").unwrap_or_default();
+        label.ends_with("PRIVATE KEY") || label == "PGP PRIVATE KEY BLOCK"
+    };
+    let text = quorate_base::text::decode(bytes).unwrap_or_default();
+    portable::is_in(&text) || text.split("-----BEGIN ").skip(1).any(is_key)
+}
+
 impl Source {
+    /// Fails if the deploy contains a login or a private key, other than those that are `used`.
+    pub(crate) fn must_lack_keys(&self, used: &BTreeSet<&str>) -> Result<(), CommandError> {
+        let why = "it is a login or a private key that no resource names, and every host can read \
+                   a deploy; move it out of the directory, or list it in .quorateignore";
+        let unused = self.keys.iter().filter(|path| !used.contains(path.as_str()));
+        rejection(&unused.map(|path| (path.clone(), why.to_owned())).collect()).map_or(Ok(()), Err)
+    }
+
     /// Fails if the deploy contains the file of `--age-identity`, or a copy of it.
     pub(crate) fn must_lack(&self, identity: &Path) -> Result<(), CommandError> {
         // A pipe can be read only once, and `age` needs it.
@@ -92,6 +113,7 @@ pub(crate) fn read<'a>(
         return Ok(Source {
             directory,
             private: BTreeSet::new(),
+            keys: BTreeSet::new(),
             path: path.to_owned(),
             checkout: None,
         });
@@ -153,9 +175,19 @@ pub(crate) fn read<'a>(
         rejected.extend(keys.map(|file| (file.path.clone(), IS_KEY.to_owned())));
     }
     rejection(&rejected).map_or(Ok(()), Err)?;
+
+    let keys = files.iter().filter(|file| has_login_or_key(&file.bytes));
+    let keys = keys.map(|file| file.path.clone()).filter(|path| !listing.uses().needs(path));
+    let keys = keys.collect();
+    // If a graph file is private too, the cause is the user's umask, which says nothing.
+    let is_umask = private.iter().any(|path| {
+        path == SITE_FILE || path.strip_suffix(".yaml").is_some_and(|name| listing.has_host(name))
+    });
+    let is_private = |path: &str| !is_umask && private.contains(path);
     Ok(Source {
-        directory: Directory::new(files).map_err(failed)?,
+        directory: Directory::with_private_files(files, &is_private).map_err(failed)?,
         private,
+        keys,
         path: path.to_owned(),
         checkout: None,
     })

@@ -79,6 +79,10 @@ impl Listing {
         listing
     }
 
+    pub(super) fn has_host(&self, name: &str) -> bool {
+        self.hosts.contains(name)
+    }
+
     /// The paths that the graph files need. They are parsed only if something depends on them.
     pub(super) fn uses(&self) -> &Uses {
         self.uses.get_or_init(|| {

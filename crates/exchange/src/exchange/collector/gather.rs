@@ -23,7 +23,7 @@ use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::spec::Fields;
 use quorate_base::spec::rule::Consent;
 use quorate_resources::graph::Built;
-use quorate_resources::kind::value::{VALUE, mark_secret};
+use quorate_resources::kind::value::mark_secret;
 use quorate_resources::kind::{self, Kind, Power};
 use quorate_template::matching::{Subject, TemplateError, Vars};
 
@@ -249,6 +249,9 @@ fn make(
     if has_sealed_text(kind, settings, &seen, &fields) {
         mark_secret(kind, &mut fields);
     }
+    if rule.has_private_content {
+        kind::private::mark(kind.name(), &mut fields);
+    }
     let (built, target) = build(kind, id, &fields).map_err(|why| rule.hide(why))?;
     Ok((fields, built, target))
 }
@@ -265,14 +268,14 @@ fn advice_for_missing(context: &Context<'_>, name: &str, export: Option<&Export>
     }
 }
 
-/// Whether a gathered `value` has a text that the open parts of its exports do not give.
+/// Whether a gathered resource has a text that the open parts of its exports do not give.
 fn has_sealed_text(
     kind: &Kind,
     settings: &[(String, FieldTemplate)],
     seen: &TemplateValues<'_>,
     fields: &Fields,
 ) -> bool {
-    kind.name() == VALUE
+    kind::private::content_field(kind.name()).is_some()
         && seen.opened.is_some()
         && settings.iter().any(|(field, setting)| {
             setting.value(kind, field, &seen.open).ok().as_ref() != fields.get(field)

@@ -34,6 +34,8 @@ pub(super) struct CompiledRule {
     set: Vec<(String, FieldTemplate)>,
     /// Whether the templates read a secret or an output of the site.
     has_hidden_values: bool,
+    /// Whether the content that the rule sets has a private value of the site.
+    pub(super) has_private_content: bool,
     pub(super) gather: Option<Vec<(String, FieldTemplate)>>,
     /// The directory that all paths must stay inside, if the rule names one.
     within: Option<String>,
@@ -73,6 +75,7 @@ impl CompiledRule {
             name,
             set: settings(&rule.set, Scope::Export)?,
             has_hidden_values: bindings.is_some_and(|bindings| bindings.is_hidden),
+            has_private_content: bindings.is_some_and(|bindings| bindings.is_private),
             gather: gather.transpose()?,
             within: within(rule).map(str::to_owned),
             fence: within(rule).and_then(fence),
@@ -399,6 +402,9 @@ fn make(
     rule.contains(kind, id, (&given, &fields))?;
     if one.opened.is_some() {
         mark_secret(kind, &mut fields);
+    }
+    if rule.has_private_content {
+        quorate_resources::kind::private::mark(kind.name(), &mut fields);
     }
     let (built, target) = build(kind, id, &fields).map_err(|why| rule.hide(why))?;
     if let Some(within) = &rule.within

@@ -156,8 +156,8 @@ pub fn wanted(program: &Program, me: &ThisHost, policy: &Policy) -> Vec<WantedEx
                     resource.fields.clone(),
                 )
             };
-            if resource.id.kind() == kind::value::VALUE {
-                published.fields.remove(kind::value::SECRET);
+            if kind::private::is_marked(&published.fields) {
+                published.fields.retain(|name, _| !kind::private::is_mark(name));
             }
             if resource.is_stand_in() {
                 // No resource has this ID, so the store keeps the earlier version of the export.

@@ -72,11 +72,17 @@ pub(crate) fn command_warnings(fields: &Fields) -> Vec<FieldError> {
 /// Warns about the syntax of a shell in a command that is only split at white space.
 fn without_shell(field: &'static str, shell: &str, command: &str) -> Vec<FieldError> {
     let mut warnings = Vec::new();
-    let help = format!("to run the command in a shell, add `{shell}: /bin/sh`");
+    let help = format!(
+        "to run the command in a shell, add `{shell}: /bin/sh`; there, quotes keep a word as it is"
+    );
     if command.trim().contains(['\n', '\r']) {
         let message =
             format!("`{field}` has several lines, which all become arguments of its first program");
-        warnings.push(mistake(field, message, &format!("{help}; otherwise write one line")));
+        warnings.push(mistake(
+            field,
+            message,
+            &format!("add `{shell}: /bin/sh`, or write one line"),
+        ));
     } else if let Some(word) = for_a_shell(command) {
         let message = format!("`{word}` in `{field}` is passed to the program as an argument");
         warnings.push(mistake(field, message, &help));

@@ -12,7 +12,7 @@ use super::job::{Job, Trouble, os_reason};
 use super::mirror::Source;
 use super::plan::{Body, Fragment, Observed, narrowed};
 use super::tree::COPIED_BITS;
-use super::{CONTENT_MAX, template};
+use super::{CONTENT_MAX, privacy, template};
 use crate::machine::directory;
 use crate::machine::line_end;
 use quorate_base::disk::TEMPORARY;
@@ -62,7 +62,7 @@ impl<'a> Material<'a> {
 
     /// The mode to use if the resource declares none. It depends on where the content comes from.
     ///
-    /// - A copy gets the permissions of its source.
+    /// - A copy gets the permissions of its source, but an existing path gets no new readers.
     /// - A new file made of fragments gets the permissions that all fragments share.
     /// - An existing file made of fragments stays readable for the group only if every fragment is
     ///   readable for the group. The same applies to the owner and to others. The rest of its mode
@@ -74,8 +74,14 @@ impl<'a> Material<'a> {
                 Observed::File { attributes, .. } => mode.and_then(|all| narrowed(attributes, all)),
                 _ => mode.map(|all| all & COPIED_BITS),
             },
-            Material::File { mode, .. } | Material::Read { mode, .. } => Some(mode & COPIED_BITS),
-            Material::Tree(source) => Some(source.mode & COPIED_BITS),
+            Material::File { mode, .. }
+            | Material::Read { mode, .. }
+            | Material::Tree(Source { mode, .. }) => Some(match *observed {
+                Observed::File { attributes, .. } | Observed::Directory { attributes, .. } => {
+                    privacy::without_new_readers(mode & COPIED_BITS, attributes.mode)
+                }
+                _ => mode & COPIED_BITS,
+            }),
         }
     }
 

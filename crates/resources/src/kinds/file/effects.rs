@@ -8,6 +8,7 @@ use std::fmt::{self, Display};
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use nix::errno::Errno;
@@ -110,7 +111,9 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcome
     if wanted.once && matches!(observed, Observed::File { .. } | Observed::Link { .. }) {
         return Err(Trouble::Raced(format!("another program keeps creating {name}")));
     }
-    let mode = wanted.mode_for(&observed, ids, material.mode(&observed));
+    let is_private = matches!(&wanted.body, Body::Content(content) if content.is_private());
+    let implied = implied_mode(path, wanted, &observed, material.mode(&observed), is_private, job);
+    let mode = wanted.mode_for(&observed, ids, implied);
     let rights = Rights { ids, mode: mode.or_else(|| kept_mode(path, wanted, &observed, job)) };
     let actions = match plan(&observed, wanted, rights) {
         Ok(actions) => actions,
@@ -120,6 +123,9 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcome
         Err(problem) => return Err(Trouble::Failed(format!("{name} {problem}"))),
     };
     refuse_managed(path, &name, wanted, &actions, job)?;
+    if is_private && exposes(wanted, &actions) {
+        return Err(Trouble::Failed(format!("cannot write {name}: {}", privacy::IS_OPEN)));
+    }
     if job.recorder.is_some() || job.validation.is_some() {
         let new = next_token(&actions, &wanted.body, &mut material, job).map_err(cannot_look)?;
         let place = way.as_ref().map(DirEntry::of);
@@ -214,6 +220,45 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcome
         (false, true) => Outcome::Changed(words),
         (false, false) => Outcome::WouldChange(words),
     })
+}
+
+/// The mode of a path without a declared one. `copied` is what the source of its content says.
+fn implied_mode(
+    path: &Path,
+    wanted: &Wanted,
+    observed: &Observed,
+    copied: Option<u32>,
+    is_private: bool,
+    job: &Job<'_>,
+) -> Option<u32> {
+    if wanted.directory || matches!(wanted.body, Body::Link(_)) {
+        return copied;
+    }
+    match observed {
+        Observed::File { .. } => copied,
+        _ if is_private || job.in_graph.notes.is_private_file(path) => {
+            let kept = privacy::kept_mode(path, job.recorder);
+            Some(kept.unwrap_or(privacy::OWNER_ONLY | (copied.unwrap_or(0) & 0o100)))
+        }
+        // The readers of a link are those of its target.
+        Observed::Link { .. } if let Ok(target) = path.metadata() => {
+            let usual = copied.unwrap_or(0o644);
+            let narrow = privacy::without_new_readers(usual, target.mode());
+            if narrow == usual { copied } else { Some(narrow) }
+        }
+        _ => copied,
+    }
+}
+
+/// Whether all users could read what these actions write, although the site does not say so.
+fn exposes(wanted: &Wanted, actions: &[Action]) -> bool {
+    let is_open = |action: &Action| match action {
+        Action::Write { rights, .. } => !rights.mode.is_some_and(privacy::is_private),
+        _ => false,
+    };
+    let is_declared = wanted.mode.is_some()
+        || wanted.symbolic_mode.as_deref().is_some_and(privacy::grants_reading);
+    !is_declared && actions.iter().any(is_open)
 }
 
 /// The mode for a new path, or for new content, where the site has dropped a private `mode`.

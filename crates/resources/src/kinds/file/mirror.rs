@@ -387,6 +387,10 @@ fn record(
             place => Some(place.map_err(|error| failed(whole, "read", &error))?),
         };
         let mode = (!matches!(want.form, Form::Link(_))).then_some(want.mode & tree::COPIED_BITS);
+        let now =
+            place.as_ref().and_then(|place| place.look().ok()?).map(|seen| seen.attributes.mode);
+        let mode =
+            mode.map(|mode| now.map_or(mode, |now| super::privacy::without_new_readers(mode, now)));
         let rights = Rights { ids: terms.ids, mode };
         let intent =
             Intent { path: whole, place, rights, has_content: want.form != Form::Directory, new };

@@ -70,6 +70,10 @@ impl Declared {
         str_field(fields, "content").map(|_| Declared(fields.clone()))
     }
 
+    pub(super) fn is_private(&self) -> bool {
+        crate::kind::private::is_marked(&self.0)
+    }
+
     /// The value of the field `content`, as bytes.
     pub(super) fn bytes(&self) -> &[u8] {
         str_field(&self.0, "content").unwrap_or_default().as_bytes()

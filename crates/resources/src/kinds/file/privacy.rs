@@ -1,8 +1,9 @@
-//! Decides whether an old owner, group or mode would open a path to further users.
+//! Decides whether a write, or an old owner, group or mode, would open a path to further users.
 
 use std::collections::HashSet;
 use std::path::Path;
 
+use super::Mode;
 use super::snapshot::Snapshot;
 use crate::ledger::{Claim, Entry, Fate, Part, Recorder};
 
@@ -10,7 +11,32 @@ use crate::ledger::{Claim, Entry, Fate, Part, Recorder};
 const SHARED: u32 = 0o066;
 const ALL_READ: u32 = 0o004;
 
-pub(super) fn is_private(mode: u32) -> bool {
+/// The mode of a new file with private content.
+pub(crate) const OWNER_ONLY: u32 = 0o600;
+
+/// Follows the path of a file that has not received private content.
+pub(crate) const IS_OPEN: &str = "all users can read it, and the content is private; declare its \
+    `mode` with a `file` resource, such as \"0600\" with the right `owner`, or \"0644\" to \
+    allow this";
+
+/// The mode that an existing path takes from the source of a copy. A group or others who cannot
+/// read the path now gain nothing.
+pub(super) fn without_new_readers(copied: u32, now: u32) -> u32 {
+    let mut mode = copied;
+    for class in [0o070, 0o007] {
+        if now & class & 0o044 == 0 {
+            mode &= now | !class;
+        }
+    }
+    mode
+}
+
+/// Whether a declared mode itself lets all users read, whatever the file had before.
+pub(crate) fn grants_reading(mode: &Mode) -> bool {
+    !is_private(mode.apply(0, false))
+}
+
+pub(crate) fn is_private(mode: u32) -> bool {
     mode & ALL_READ == 0
 }
 
@@ -96,6 +122,19 @@ pub(crate) fn private_paths<'e>(entries: impl Iterator<Item = &'e Entry>) -> Has
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn copy_gives_an_existing_path_no_new_readers() {
+        for (copied, now, wanted) in [
+            (0o644, 0o600, 0o600),
+            (0o755, 0o640, 0o750),
+            (0o755, 0o711, 0o711),
+            (0o755, 0o644, 0o755),
+            (0o600, 0o644, 0o600),
+        ] {
+            assert_eq!(without_new_readers(copied, now), wanted, "{copied:o} {now:o}");
+        }
+    }
 
     #[test]
     fn only_further_readers_and_writers_open_a_path() {

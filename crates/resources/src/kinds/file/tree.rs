@@ -242,7 +242,7 @@ fn mode_of(there: Attributes, want: &Want) -> u32 {
         Form::Directory => there.mode & 0o7000,
         Form::File | Form::Link(_) => 0,
     };
-    special | (want.mode & COPIED_BITS)
+    special | super::privacy::without_new_readers(want.mode & COPIED_BITS, there.mode)
 }
 
 fn settle(path: &Path, there: Attributes, rights: Rights, steps: &mut Vec<Step>) {

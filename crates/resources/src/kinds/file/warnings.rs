@@ -24,7 +24,11 @@ pub(super) fn all(id: &ResourceId, fields: &Fields) -> Vec<FieldError> {
             "`mode: {mode}` is read as octal, which gives unusual permissions; did you mean \
              {meant}?"
         );
-        warnings.push(mistake("mode", message, &format!("write `mode: \"{meant}\"`")));
+        let mut help = format!("write `mode: \"{meant}\"`");
+        if u32::from_str_radix(mode, 8).is_ok() {
+            help += &format!("; for those permissions, write `mode: \"0{mode}\"`");
+        }
+        warnings.push(mistake("mode", message, &help));
     }
     let path = declared_path(id.name(), fields);
     // In Ansible, this means "only if it is missing". A link has the same default there.
@@ -41,11 +45,12 @@ pub(super) fn all(id: &ResourceId, fields: &Fields) -> Vec<FieldError> {
         };
         warnings.push(mistake("force", message, help));
     }
-    if path.contains('*') {
+    if path.contains('*') && !fields.contains_key("basename") && !fields.contains_key("dirname") {
         let field = text(fields, "path").map(|_| "path");
         let message =
             format!("patterns are not expanded: this resource manages a file named `{path}`");
-        let help = "declare one resource per file, or use `purge: true` on the directory";
+        let help = "declare one resource per file, or use `purge: true` on the directory; for \
+                    a name with a star, use `basename`";
         warnings.push(FieldError { field, message, help: Some(help.to_owned()) });
     }
     warnings

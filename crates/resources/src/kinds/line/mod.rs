@@ -132,13 +132,15 @@ fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Fiel
     let path = reader.path_or_name("file", id.name());
     let wanted = fields::read(&mut reader);
     reader.validate();
-    reader.done(Arc::new(Line { path, wanted }) as Arc<dyn Resource>)
+    let is_private = wanted.present && crate::kind::private::is_marked(fields);
+    reader.done(Arc::new(Line { path, wanted, is_private }) as Arc<dyn Resource>)
 }
 
 #[derive(Debug)]
 struct Line {
     path: PathBuf,
     wanted: Wanted,
+    is_private: bool,
 }
 
 impl Line {
@@ -181,7 +183,7 @@ impl Resource for Line {
     }
 
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
-        let path = self.path.clone();
+        let (path, is_private) = (self.path.clone(), self.is_private);
         let mut wanted = self.wanted.clone();
         if wanted.has_pattern() {
             wanted.other_blocks = self.other_blocks(cx);
@@ -189,7 +191,9 @@ impl Resource for Line {
         let cx = cx.clone();
         blocking(move || {
             let plan = |old: &[u8]| wanted.plan(old).map_err(|refusal| refusal.to_string());
-            edit::part(&path, &cx, plan, |notes, old, new| wanted.note(notes, old, new))
+            edit::content_part(&path, is_private, &cx, plan, |notes, old, new| {
+                wanted.note(notes, old, new)
+            })
         })
         .await
     }

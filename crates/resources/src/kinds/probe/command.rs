@@ -26,6 +26,10 @@ pub(super) async fn check(line: &Line, limit: Duration) -> Result<(), Unready> {
     let output = excerpt(line, &ended);
     match (ended.code, ended.signal) {
         (Some(0), _) => Ok(()),
+        // A shell says so with these codes, and so do wrappers such as `env` and `timeout`.
+        (Some(code @ (126 | 127)), _) => {
+            Err(unknown(format!("it could not run a program (code {code}){output}")))
+        }
         (Some(code), _) => {
             let text = format!("it exited with code {code}{output}");
             Err(Unready::Request { text, shows_absence: true })
@@ -137,6 +141,14 @@ mod tests {
                 None => assert_eq!(result, Ok(Outcome::Unchanged)),
                 Some(wanted) => assert!(would_change(result).contains(wanted), "{command}"),
             }
+        }
+    }
+
+    #[tokio::test]
+    async fn missing_program_of_a_shell_shows_no_absence() {
+        for script in ["/no/such/program >/dev/null", "/etc/passwd"] {
+            let result = check(&Line::shell("/bin/sh", script), LIMIT).await;
+            assert!(matches!(result, Err(Unready::Request { shows_absence: false, .. })));
         }
     }
 

@@ -141,7 +141,8 @@ fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Fiel
     let mut reader = Reader::new(fields);
     let setting = read(&mut reader, id);
     reader.validate();
-    reader.done(Arc::new(setting) as Arc<dyn Resource>)
+    let is_private = setting.value.is_some() && crate::kind::private::is_marked(fields);
+    reader.done(Arc::new(Setting { is_private, ..setting }) as Arc<dyn Resource>)
 }
 
 fn read(reader: &mut Reader<'_>, id: &ResourceId) -> Setting {
@@ -227,12 +228,14 @@ pub(super) struct Setting {
     value: Option<String>,
     /// The dialect that `format` names.
     dialect: Option<&'static Dialect>,
+    /// Whether the value is private.
+    is_private: bool,
 }
 
 impl Setting {
     /// A setting that must be absent.
     fn at(path: &Path, address: Address, dialect: Option<&'static Dialect>) -> Setting {
-        Setting { path: path.to_owned(), address, dialect, value: None }
+        Setting { path: path.to_owned(), address, dialect, value: None, is_private: false }
     }
 
     /// The setting that [`ini::plan_plain`] edits.
@@ -352,7 +355,9 @@ impl Resource for Setting {
         blocking(move || {
             let around = disk::Disk { cx: &cx, own: &setting.path };
             let plan = |old: &[u8]| setting.plan(old, &around);
-            edit::part(&setting.path, &cx, plan, |notes, old, new| setting.note(notes, old, new))
+            edit::content_part(&setting.path, setting.is_private, &cx, plan, |notes, old, new| {
+                setting.note(notes, old, new)
+            })
         })
         .await
     }

@@ -195,13 +195,8 @@ impl Maker<'_, '_> {
                 *span,
             );
             let taint = self.world.taint(&value.origins);
-            match purpose.check(&taint, || *span) {
-                Err(found) => self.report(found),
-                Ok(()) => taint
-                    .secrets
-                    .first()
-                    .into_iter()
-                    .for_each(|it| self.check_secret(resource, (name, *span), it)),
+            if let Err(found) = purpose.check(&taint, || *span) {
+                self.report(found);
             }
             all.add(&taint);
         }
@@ -218,25 +213,6 @@ impl Maker<'_, '_> {
             self.report(
                 Diagnostic::warning(span, message)
                     .with_help("use a variable or a label, unless you trust all hosts"),
-            );
-        }
-    }
-
-    fn check_secret(&mut self, resource: &Resource, (field, span): (&str, Span), secret: &str) {
-        let is_published = !resource.collects
-            && ["export", "hidden"].iter().any(|it| set_meta(resource, it).is_some());
-        if is_published && !may_list(resource, "seal", field) {
-            let help =
-                format!("add `Meta:seal => [\"{field}\"]`, and name each host in `Meta:export`");
-            self.error(span, format!("the export has the secret {secret} in `{field}`"), &help);
-        }
-        if (resource.end.kind.name(), field) == ("file", "content")
-            && fields(resource).all(|it| it.0 != "mode")
-        {
-            self.error(
-                resource.end.span,
-                "the file contains a secret but has no mode",
-                "add `mode => \"0600\"`",
             );
         }
     }

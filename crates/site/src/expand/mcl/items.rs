@@ -148,6 +148,7 @@ pub(super) fn ids(end: &End) -> impl Iterator<Item = ResourceId> {
 
 impl Maker<'_, '_> {
     pub(super) fn report(&mut self, mut found: Diagnostic) {
+        found.tolerate();
         if self.reported.insert((found.span, found.is_error())) {
             found.related.extend(self.used_at.map(|span| (span, "used here".to_owned())));
             self.sink.add(found);

@@ -8,14 +8,15 @@ use super::items::Maker;
 use crate::expand::evaluate::Taint;
 use crate::expand::fill::{self, Item, Made};
 use crate::expand::form::{hash, scalar};
+use crate::expand::privacy;
 use crate::mcl::{Data, Origins, Resource};
 use crate::yaml::findings::Findings;
 use crate::yaml::tree::node::Node;
 use quorate_base::ident::{ResourceId, listed};
 use quorate_base::spec::{ReceiveSpec, Value};
 use quorate_resources::graph::ResourceSpec;
-use quorate_resources::kind::FieldType;
-use quorate_resources::kind::value::mark_secret;
+use quorate_resources::kind::value::{VALUE, mark_secret};
+use quorate_resources::kind::{FieldType, private};
 
 /// The keys `export` and `hidden`.
 fn export(resource: &Resource) -> Vec<(&'static str, Node)> {
@@ -109,6 +110,29 @@ impl Maker<'_, '_> {
         Taint { stamp: hash(&(self.stamp, name)), ..Taint::default() }.stamped(&text)
     }
 
+    /// Marks private content, and seals the private fields of an export.
+    fn keep_private(&mut self, resource: &Resource, spec: &mut ResourceSpec) {
+        let kind = resource.end.kind;
+        let is_public =
+            meta(resource, "seal").is_some_and(|seal| seal.value.list().is_ok_and(<[_]>::is_empty));
+        let knows_readers = meta(resource, "export").is_none_or(|to| !to.value.is_unknown());
+        for (field, entry) in fields(resource) {
+            let taint = self.world.taint(&entry.value.origins);
+            if taint.is_private()
+                && private::content_field(kind.name()) == Some(field)
+                && !self.world.context.is_preview
+            {
+                private::mark(kind.name(), &mut spec.fields);
+            }
+            if knows_readers
+                && !is_public
+                && let Err(found) = privacy::seal(kind, spec, (field, entry.span), &taint)
+            {
+                self.report(found);
+            }
+        }
+    }
+
     /// Also returns whether the resource is known, and has no findings.
     fn build(
         &mut self,
@@ -131,9 +155,10 @@ impl Maker<'_, '_> {
         }
         let mut sink = Findings::expanded();
         let (mut spec, is_damaged) = fill::read_resource(kind, &map(span, keys), &mut sink)?;
-        if !taint.secrets.is_empty() {
+        if !taint.secrets.is_empty() && kind.name() == VALUE {
             mark_secret(kind, &mut spec.fields);
         }
+        self.keep_private(resource, &mut spec);
 
         // Any text is right for a sealable field, so the other fields can be checked beside it.
         let mut can_judge = true;

@@ -119,7 +119,8 @@ impl Report {
         }
         let key = (found.span, found.is_error());
         let origin = host.map_or(&Origin::Any, |host| &host.origin);
-        if evidence == Evidence::Likely || matches!(origin, Origin::Combined(_)) {
+        let is_guess = evidence == Evidence::Likely && found.is_error();
+        if is_guess || matches!(origin, Origin::Combined(_)) {
             found.severity = Severity::Warning;
         }
         let name = host.filter(|_| *origin == Origin::Named).map(|host| host.me.host.clone());

@@ -20,7 +20,7 @@ resources:
 fn private(key: Option<&str>) -> Private {
     let outputs = key.map(|key| (ResourceId::new(OUTPUT, "key"), key.to_owned()));
     let secrets = [("s.age".to_owned(), Ok("x: {{ y }}\n\n".to_owned()))].into();
-    Private { secrets, outputs: outputs.into_iter().collect() }
+    Private { secrets, outputs: outputs.into_iter().collect(), ..Private::default() }
 }
 
 fn stand_ins(program: &Program) -> Vec<String> {

@@ -23,14 +23,12 @@ fn risky_way_of_a_secret_gets_a_warning() {
     let line = "line: [{name: /f, content: '{{ vars.copy }}'}]";
     let file = |fields: &str| format!("file: [{{name: /f, mode: '0600', {fields}}}]");
     for (overrides, resources, warning) in [
-        ("", line, "all users may be able to read the secret in /f"),
-        ("", &format!("{line}, {}", file("state: exists")), ""),
+        ("", line, ""),
         ("{if: me.facts.cpus < 2, set: {pw: a}}", "", "a fact in `if` decides who gets the secret"),
-        ("", &format!("{line}, file: [{{name: /f, mode: '0644'}}]"), "all users"),
         ("{if: me.host == 'h2', set: {pw: a}}", "", ""),
         ("", &file("content: a, export: {to: ['{{ vars.peer }}'], seal: [content]}"), "a fact"),
-        ("", "file: [{name: /f, content: a, export: {to: [h2], seal: [content]}}]", "all users"),
         ("", &file("content: 'u:{{ vars.pw }}@db'"), "the secret pw ends with a line break"),
+        ("", &file("content: 'u:{{ vars.pw | string }}@db'"), ""),
         ("", &file("content: 'u:{{ vars.pw | trim }}@db {{ vars.pw }}'"), ""),
     ] {
         let found = warnings(overrides, resources);
@@ -49,5 +47,34 @@ fn exported_source_gets_one_warning_even_without_a_host() {
         let found = reading(&format!("resources: {{{resources}}}")).findings;
         assert!(found.len() == 1 && found[0].message.starts_with("only the path"), "{found:?}");
         assert_eq!(warnings("", &resources), found[0].message);
+    }
+}
+
+/// The sealed fields of a `value` with a private output, or the error.
+fn sealed_fields(export: &str) -> Result<Vec<String>, String> {
+    let source = reading(&format!(
+        "resources: {{output: [{{name: key, file: /key}}], \
+         value: [{{name: v, any: '{{{{ outputs.key }}}}', export: {export}}}]}}"
+    ));
+    let id = quorate_base::ident::ResourceId::new("output", "key");
+    let outputs = [(id.clone(), "sesame".to_owned())].into();
+    let private = Private { outputs, private_outputs: [id].into(), ..Private::default() };
+    let source = source.source.unwrap();
+    let expansion = source.for_host(Machine::new("h1").with(&private), &mut Memo::default());
+
+    let program = expansion.program.unwrap();
+    let spec = program.resources.iter().find(|spec| spec.id.kind() == "value").unwrap();
+    match expansion.findings.into_iter().find(|found| found.is_error()) {
+        Some(error) if spec.is_stand_in() => Err(error.message),
+        _ => Ok(Vec::from_iter(spec.export.as_ref().unwrap().terms.seal.clone())),
+    }
+}
+
+#[test]
+fn private_output_is_sealed_or_not_exported() {
+    assert_eq!(sealed_fields("{to: [h2]}"), Ok(vec!["any".to_owned()]));
+    assert_eq!(sealed_fields("{seal: []}"), Ok(Vec::new()));
+    for export in ["true", "{to: ['h*']}"] {
+        assert!(sealed_fields(export).unwrap_err().ends_with("which is private"), "{export}");
     }
 }

@@ -106,9 +106,9 @@ fn secret_stays_secret_on_every_way() {
         "{% from 'u' import m %}{{ m() }}",
         "{{ pw[0] is defined }}",
     ] {
-        let wanted =
-            "site.yaml:5:27: file[/f] contains a secret but has no mode; add `mode: \"0600\"`";
-        assert_eq!(findings(&(with_file(keys, template) + files)), wanted, "{template}");
+        let site = with_file(keys, template).replacen("name: /f", "export: true, name: /f", 1);
+        let found = findings(&(site + files));
+        assert!(found.contains("file[/f] exports the secret pw"), "{template}: {found}");
     }
     let hidden =
         "{% if pw is defined %}{% set pw = 1 %}{% else %}{% set pw = 2 %}{% endif %}{{ pw }}";

@@ -511,7 +511,7 @@ fn secret_value_follows_the_rules_of_secrets() {
         ("noop $text {}", "a name cannot read the secret value[pw]"),
         (r#"print "p" { msg => $text }"#, "`msg` cannot contain the secret value[pw]"),
         (r#"kv "k" { value => $text }"#, "`value` cannot contain the secret value[pw]"),
-        (r#"value "v" { any => $text, Meta:export => ["h2"] }"#, "the export has the secret"),
+        (r#"value "v" { any => $text, Meta:export => ["*"] }"#, "exports the secret"),
         (r#"collect value "v" { any => $text }"#, "`any` cannot contain the secret"),
     ] {
         let (_, report) = expand(statement);

@@ -218,17 +218,15 @@ fn secret_goes_only_where_it_stays_hidden() {
             "site.yaml:5:41: `cmd` cannot contain the secret pw; write the secret to a file, and \
              read it there",
         ),
-        (
-            &with("resources: {file: [{name: /f, content: '{{ vars.url }}'}]}"),
-            "site.yaml:5:27: file[/f] contains a secret but has no mode; add `mode: \"0600\"`",
-        ),
+        (&with("resources: {file: [{name: /f, content: '{{ vars.url }}'}]}"), ""),
         (
             &with(
                 "resources: {file: [{name: /f, mode: '0600', content: '{{ vars.url }}', export: \
                  true}]}",
             ),
-            "site.yaml:5:54: file[/f] exports the secret pw in `content`; add `seal: [content]` \
-             and `to: [HOST]` under `export`",
+            "site.yaml:5:54: file[/f] exports the secret pw in `content`, which is private; name \
+             its readers with `to: [HOST]` under `export`; to let every host read it, write \
+             `seal: []`",
         ),
         (
             &with("resources: {noop: [{name: a, if: vars.url == 'x'}]}"),
@@ -239,7 +237,7 @@ fn secret_goes_only_where_it_stays_hidden() {
                 "collect: [{kind: value, gather: {kind: file, name: f, path: /a/f, content: '{{ \
                  vars.url }}{{ exports | length }}'}}]",
             ),
-            "site.yaml:5:18: file[f] contains a secret but has no mode; add `mode: \"0600\"`",
+            "",
         ),
         (&with("resources: {noop: [{name: a, if: vars.url is defined}]}"), unused),
         (
@@ -280,18 +278,6 @@ fn secret_cannot_escape_its_tracking() {
         (&exec("{% for me in [1] %}{% endfor %}"), "cannot assign `me`"),
     ]);
     expect(&[(&exec("a{% for item in [1] %} {{ item }}{% endfor %}"), "")]);
-}
-
-#[test]
-fn mode_without_a_value_does_not_protect_a_secret() {
-    for mode in ["", "'{{ me.labels.mode | default(omit) }}'"] {
-        let fields = format!("content: '{{{{ vars.pw }}}}', mode: {mode}");
-        let rule = "kind: value, gather: {kind: file, name: f, path: /a/f";
-        expect_error_with_secret(&[
-            (&format!("resources: {{file: [{{name: /f, {fields} }}]}}"), "has no mode"),
-            (&format!("collect: [{{{rule}, {fields} }}}}]"), "mode"),
-        ]);
-    }
 }
 
 #[test]

@@ -162,8 +162,6 @@ pub(crate) fn build(
     shelf: &ReadSoFar,
     sink: &mut Findings,
 ) {
-    let is_private = |path: &str| resources.iter().any(|it| it.private_path() == Some(path));
-    resources.iter().filter_map(|it| it.open_password(is_private)).for_each(|it| sink.add(it));
     for (at, spec) in resources.iter_mut().enumerate() {
         if let Some(export) = &spec.export {
             spec.export_warnings(kinds, export).into_iter().for_each(|found| sink.add(found));

@@ -72,7 +72,10 @@ pub(crate) fn read(kind: &Kind, entries: &[Entry], sink: &mut Findings) -> Terms
                 }
                 terms.only = Some(only);
             }
-            "seal" => terms.seal = sealed(kind, value, sink),
+            "seal" => {
+                terms.seal = sealed(kind, value, sink);
+                terms.is_public = terms.seal.is_empty();
+            }
             "lifetime" | "when" => time(name, value, &mut terms, sink),
             "while" | "service" | "drain" | "linger" => {}
             _ => {

@@ -308,7 +308,7 @@ fn unknown_key(kind: &Kind, key: &Key, value: &Node, sink: &mut Findings) -> boo
     let (name, kind_name) = (&*key.text, kind.name());
     if name == "pollint" || (name == "state" && kind_name == "exec") {
         let message = format!("`{name}` has no effect in kind `{kind_name}` (mgmt ignores it too)");
-        sink.add(Diagnostic::warning(key.span, message).with_help("remove it"));
+        sink.add(Diagnostic::mistake(key.span, message).with_help("remove it"));
         return false;
     }
     if unsupported::field(kind_name, name) {

@@ -121,7 +121,7 @@ fn superseded(rules: &[CollectRule], sink: &mut Findings) {
                 "XC11 the mgmt-style rules for `{kind}` have different `pattern` values; only \
                  the last value is used: {wins}"
             );
-            let found = Diagnostic::warning(*span, message).with_related(at, "this rule");
+            let found = Diagnostic::mistake(*span, message).with_related(at, "this rule");
             sink.add(found.with_help(
                 "`pattern` sets the target directory and does not select exports; keep one \
                  short-form rule per kind",
@@ -172,7 +172,7 @@ fn check_kind(
         let message =
             format!("this rule has no effect: it lacks permission to collect `{name}` resources");
         let help = rule::steps_for_power(kind, false);
-        sink.add(Diagnostic::warning(span, message).with_help(help));
+        sink.add(Diagnostic::mistake(span, message).with_help(help));
     }
     Some(())
 }

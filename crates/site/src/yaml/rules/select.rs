@@ -33,7 +33,7 @@ pub(crate) fn hosts(lead: &str, value: &Node, sink: &mut Findings) -> Option<Hos
             // The code above rejects the list if all its names are invalid. If only some names are
             // invalid, each of them gets a warning.
             for why in wrong {
-                sink.add(Diagnostic::warning(value.span, format!("{lead}: {why}")));
+                sink.add(Diagnostic::mistake(value.span, format!("{lead}: {why}")));
             }
             match Globs::new(&names) {
                 Ok(_) => Some(HostSelector::Names(names)),

@@ -11,7 +11,7 @@ resources:
   value:
   - name: wg-peer
     any: "{{ outputs.public }}"
-    export: {lifetime: permanent, labels: {ip: "{{ me.facts.ip }}"}}
+    export: {seal: [], lifetime: permanent, labels: {ip: "{{ me.facts.ip }}"}}
 collect:
 - kind: value
   where: {name: wg-peer}

@@ -61,6 +61,36 @@ fn newest(name: &str, is_wanted: impl Fn(&str) -> bool) -> Option<String> {
     Apt.offer(name, true).ok()?.versions.into_iter().find(|version| is_wanted(version))
 }
 
+/// The versions in the output of `apt-cache policy`, in the order in which apt prefers them. A
+/// negative priority blocks a version.
+fn allowed_versions(policy: &str) -> Vec<&str> {
+    let mut versions = Vec::new();
+    // The sources of a version follow it, with a deeper indentation.
+    for row in
+        policy.lines().filter_map(|line| line.strip_prefix(" *** ").or(line.strip_prefix("     ")))
+    {
+        let mut words = row.split(' ');
+        if let (Some(version), Some(Ok(priority @ 1..))) =
+            (words.next(), words.next().map(str::parse::<i32>))
+            && !version.is_empty()
+        {
+            versions.push((priority, version));
+        }
+    }
+    // apt lists the newest version first, and the sort is stable.
+    versions.sort_by_key(|(priority, _)| std::cmp::Reverse(*priority));
+    versions.into_iter().map(|(_, version)| version).collect()
+}
+
+/// The version that apt would choose among those that `is_wanted` accepts.
+fn preferred(name: &str, is_wanted: impl Fn(&str) -> bool) -> Option<String> {
+    let policy = query("apt-cache", &["policy", NAMES_ONLY, "--", name]).ok()?;
+    allowed_versions(&policy.output)
+        .into_iter()
+        .find(|version| is_wanted(version))
+        .map(str::to_owned)
+}
+
 /// The versions that a version of a package needs, unless they are installed. This blocks.
 pub(super) fn needed_versions(name: &str, pattern: &str, database: &Database) -> Versions {
     let mut needed = Versions::new();
@@ -74,7 +104,7 @@ pub(super) fn needed_versions(name: &str, pattern: &str, database: &Database) ->
             let is_settled = part == name
                 || needed.contains_key(&part)
                 || database.present(&part).is_some_and(|installed| is_good(&installed.version));
-            if !is_settled && let Some(version) = newest(&part, is_good) {
+            if !is_settled && let Some(version) = preferred(&part, is_good) {
                 open.push(format!("{part}={version}"));
                 needed.insert(part, version);
             }
@@ -96,6 +126,14 @@ mod tests {
         let counts = Vec::from_iter(found.iter().map(|(name, limits)| (&**name, limits.len())));
         assert_eq!(counts, [("base", 1), ("common", 2)]);
         assert_eq!(found["base"], [VersionLimit { operator: "=".into(), version: "1:2-3".into() }]);
+    }
+
+    #[test]
+    fn preferences_block_and_order_the_versions_of_a_part() {
+        let policy = "lib:\n  Installed: 1.0\n  Version table:\n     2.2 100\n        100 copy:/b \
+                      ./ Packages\n     2.1 -1\n        500 copy:/a ./ Packages\n     2.0 500\n \
+                      *** 1.0 500\n        100 /var/lib/dpkg/status\n";
+        assert_eq!(allowed_versions(policy), ["2.0", "1.0", "2.2"]);
     }
 
     proptest::proptest! {
