@@ -7,10 +7,14 @@ use tokio::time::{Instant, timeout_at};
 use super::retry;
 use crate::kind::Context;
 use crate::machine::systemd::{Error, Job, JobResult, PROBATION, Phase, Service, Status, Unit};
+use quorate_base::ident::shown;
 
 /// A run waits for a restart by systemd only if `RestartSec` is at most this long. Otherwise it
 /// fails, and the resource runs again after the restart.
 const RESTART_DELAY_MAX: Duration = Duration::from_secs(10);
+
+/// The job of a reload often only sends a signal. A service gets this time to react to it.
+const RELOAD_REACTION: Duration = Duration::from_millis(300);
 
 /// Waits until the unit has no job, and neither starts nor stops.
 pub(super) async fn await_steady(unit: &Unit) -> Result<Status, Error> {
@@ -37,7 +41,8 @@ pub(super) async fn run(unit: &Unit, job: Job, before: &Status, cx: &Context) ->
         return unit.queue(job).await.map(drop);
     }
     let why = match (job, unit.run(job).await?) {
-        (Job::Stop | Job::Reload, JobResult::Done) => return Ok(()),
+        (Job::Stop, JobResult::Done) => return Ok(()),
+        (Job::Reload, JobResult::Done) => return has_reloaded(unit).await,
         (Job::Start | Job::Restart, JobResult::Done) => return stays_up(unit).await,
         (_, JobResult::Cancelled) => {
             format!("another request for {name} cancelled this one; see {log}")
@@ -73,6 +78,40 @@ pub(super) async fn run(unit: &Unit, job: Job, before: &Status, cx: &Context) ->
         }
     };
     Err(Error::Failed(why))
+}
+
+/// Fails if the service says that its reload has failed, as HAProxy does while its old workers go
+/// on. systemd counts such a reload as done.
+async fn has_reloaded(unit: &Unit) -> Result<(), Error> {
+    if unit.service().await?.status_text.is_empty() {
+        return Ok(());
+    }
+    // Until the service reacts, its text is that of the reload before.
+    let end = Instant::now() + RELOAD_REACTION;
+    loop {
+        let signal = unit.next_signal();
+        if unit.status().await?.phase == Phase::Changing {
+            break;
+        }
+        match timeout_at(end, signal).await {
+            Ok(signal) => signal?,
+            Err(_) => break,
+        }
+    }
+    await_steady(unit).await?;
+
+    let text = unit.service().await?.status_text;
+    if !reports_failed_reload(&text) {
+        return Ok(());
+    }
+    let (name, text) = (&unit.name, shown(&text));
+    let log = name.journalctl();
+    Err(Error::Failed(format!("{name} could not reload, and says \"{text}\"; see {log}")))
+}
+
+fn reports_failed_reload(status_text: &str) -> bool {
+    let text = status_text.to_lowercase();
+    ["reload failed", "reloading failed", "failed to reload"].iter().any(|it| text.contains(it))
 }
 
 /// Waits until the unit has proved that it runs. systemd may restart it once in the meantime.
@@ -144,4 +183,17 @@ async fn failed_requirement(unit: &Unit) -> Result<Option<String>, Error> {
         }
     }
     Ok(None)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_failed_reload_in_the_status_counts() {
+        assert!(reports_failed_reload("Reload failed!"));
+        for text in ["Ready.", "Reloading Configuration.", "Requests: 7, failed: 0"] {
+            assert!(!reports_failed_reload(text), "{text}");
+        }
+    }
 }

@@ -244,6 +244,8 @@ pub(crate) struct Service {
     pub(crate) exit: Exit,
     /// How long the main process ran, if it has ended.
     pub(crate) lifetime: Option<Duration>,
+    /// What the service has last said about itself.
+    pub(crate) status_text: String,
 }
 
 impl Service {
@@ -269,6 +271,7 @@ impl Service {
             main_pid: number("MainPID"),
             exit,
             lifetime: lifetime.map(Duration::from_micros),
+            status_text: properties.text("StatusText").to_owned(),
         }
     }
 }
