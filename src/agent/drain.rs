@@ -105,7 +105,7 @@ impl Asker {
         let mut request = Request::for_drain(&round.exports, revision);
         let mut id = None;
         loop {
-            let collectors = Collectors::of(&hosts, &request.topics, &self.host, id);
+            let collectors = Collectors::of(&hosts, &round.exports, &self.host, id);
             let names: BTreeSet<_> = collectors.0.keys().map(ToString::to_string).collect();
             if !collectors.have_answered() && !names.is_subset(&request.collectors) {
                 request.collectors = names;

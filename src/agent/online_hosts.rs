@@ -1,14 +1,14 @@
 //! Follows which hosts are online, so that a reason to wait can say so. The store knows that long
 //! before a host's exports expire.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::mpsc;
 
 use quorate_base::store::follow::{FollowEvent, follow_quietly};
-use quorate_base::store::{Change, Store};
+use quorate_base::store::{Change, Entry, Store};
 use quorate_cluster::records::keys::PerHost;
 
 /// Its times count from the start of the agent.
@@ -18,7 +18,8 @@ pub(super) struct OnlineHosts {
     events: Option<mpsc::Receiver<FollowEvent>>,
     /// When the list was read. `None` while it may be outdated.
     read_at: Option<Duration>,
-    online: BTreeSet<String>,
+    /// The revision of each host's claim.
+    online: BTreeMap<String, i64>,
     left_at: BTreeMap<String, Duration>,
 }
 
@@ -43,8 +44,8 @@ impl OnlineHosts {
     pub(super) fn observe(&mut self, event: FollowEvent, now: Duration) {
         match event {
             FollowEvent::Reset(all) => {
-                let hosts = all.entries.iter().filter_map(|entry| PerHost::Host.host(&entry.key));
-                self.online = hosts.collect();
+                let claim = |entry: &Entry| Some((PerHost::Host.host(&entry.key)?, entry.revision));
+                self.online = all.entries.iter().filter_map(claim).collect();
                 self.read_at = Some(now);
             }
             FollowEvent::Changes(batch) => {
@@ -60,7 +61,7 @@ impl OnlineHosts {
             Change::Put(entry) => {
                 let Some(host) = PerHost::Host.host(&entry.key) else { return };
                 self.left_at.remove(&host);
-                self.online.insert(host);
+                self.online.insert(host, entry.revision);
             }
             Change::Delete { key } => {
                 let Some(host) = PerHost::Host.host(key) else { return };
@@ -72,12 +73,17 @@ impl OnlineHosts {
 
     /// `None` while that is unknown.
     pub(super) fn is_online(&self, host: &str) -> Option<bool> {
-        self.read_at.map(|_| self.online.contains(host))
+        self.read_at.map(|_| self.online.contains_key(host))
+    }
+
+    /// The revision of a host's claim, or 0.
+    pub(super) fn online_since(&self, host: &str) -> i64 {
+        self.online.get(host).copied().unwrap_or_default()
     }
 
     /// Since when a host is known to be offline.
     pub(super) fn offline_since(&self, host: &str) -> Option<Duration> {
-        let read_at = self.read_at.filter(|_| !self.online.contains(host))?;
+        let read_at = self.read_at.filter(|_| !self.online.contains_key(host))?;
         Some(self.left_at.get(host).copied().unwrap_or(read_at))
     }
 }

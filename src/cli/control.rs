@@ -82,10 +82,9 @@ pub(super) struct Pause {
     /// a health check (`while`), and waits until other hosts have stopped using them. The command
     /// fails if a host still uses one of these exports
     ///
-    /// The exports stay withdrawn until the pause ends, even across a reboot. The host does not
-    /// wait for the locks that let hosts restart one at a time (see `quorate lock --help`).
-    /// However, it takes these locks as soon as they are free, so that no other host restarts the
-    /// service during your maintenance.
+    /// The exports stay withdrawn until the pause ends, even across a reboot. The drain begins only
+    /// when each service has `min_up` other healthy hosts (see `quorate lock --help`), and the
+    /// command waits for that.
     #[arg(long)]
     drain: bool,
     #[command(flatten)]

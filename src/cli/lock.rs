@@ -13,13 +13,12 @@ use quorate_exchange::exchange::requests::{Answer, Request};
 const EXAMPLES: &str = "\
 Examples:
   quorate lock list          show who holds each lock, and who waits
-  quorate lock release web2  let the other hosts continue without web2
+  quorate lock release web2  let web2 restart although too few hosts are up
 
-If a `svc` or `exec` resource has the same value in its key `lock` on several hosts, these hosts \
-restart the service one at a time. Each host releases the lock when its service is healthy again. \
-If the service stays broken or the host dies, the healthy hosts keep waiting. A change that has \
-failed stays stopped for all other hosts, even if you remove the failed host, until that host is \
-healthy with the change.";
+The hosts of a service with a health check restart it one at a time, and so do hosts with the same \
+`lock`. A healthy host takes its turn only while `min_up` other hosts are healthy. A change that \
+has failed stays stopped for all other hosts, even if you remove the failed host, until that host \
+is healthy with the change.";
 
 const LIST_HELP: &str = "\
 Examples:
@@ -27,28 +26,21 @@ Examples:
 
 A lock is listed only while a host holds it or waits for it. In the JSON output, each entry of \
 `locks` has the keys `lock`, `holder`, `waiting`, `reason` and `why`. The list `waiting` starts \
-with the host that is next. `reason` is `turn` while the holder takes its turn, `out` while it is \
-in maintenance, offline or broken, and `stopped` if nobody holds the lock, but a change has \
-failed. `why` explains why the holder keeps the lock or, if there is no holder, why the next host \
-waits. `also_out` lists further holders that are out.";
+with the host that is next. `reason` is `turn` while the holder takes its turn, `stopped` if a \
+change has failed, and `min-up` if too few hosts are up. `why` explains why the holder keeps the \
+lock or, if there is no holder, why the next host waits.";
 
 const RELEASE_HELP: &str = "\
 Examples:
   quorate status --on web2   first see why web2 keeps its lock, or why it waits
   quorate lock release web2
 
-If HOST holds a lock, this command passes the lock to the next host, even if the service on HOST \
-is still down. If a deploy has broken that service, run `quorate deploy rollback` instead. \
-For a host in maintenance, the release lasts until that maintenance ends.
+If HOST is waiting, because too few hosts are up or because its change has failed elsewhere, this \
+command lets it take one turn anyway. That can interrupt the service, or end its quorum.
 
-If a change has failed on HOST, the command lets the other hosts try it, except for the last \
-healthy backend. HOST may have been removed.
-
-A host may also be waiting because no other host currently provides the service, or because the \
-same change has failed on another host. This command then lets the waiting host restart once \
-anyway. For example, use the command if the service is broken on all hosts, and one restart has \
-not fixed it. Also use the command if the only other backend is gone, or does not export the \
-service.
+Otherwise, the command takes the lock away from HOST, and lets the other hosts try the changes \
+that have failed there, as far as `min_up` allows. HOST may have been removed. If a deploy has \
+broken the service, run `quorate deploy rollback` instead.
 
 After `quorate cluster auth enable`, you can run this command only on a voter, on the host itself, \
 or with a login that may deploy. Even with authentication, a compromised host can take any lock, \
@@ -111,13 +103,6 @@ fn list(connection: &Connection, json: bool) -> Result<String, CommandError> {
     for row in locks {
         if let (Some(host), Some(why)) = (row.holder.as_ref().or(row.waiting.first()), &row.why) {
             reasons.push(format!("{:8}  {}\n", shown(host), shown_up_to(why, REASON_MAX)));
-        }
-        for host in &row.also_out {
-            reasons.push(format!(
-                "{:8}  is out, and holds `{}` too\n",
-                shown(host),
-                shown(&row.lock)
-            ));
         }
         let waiting = if row.waiting.is_empty() { "-".to_owned() } else { row.waiting.join(" ") };
         rows.push([shown(&row.lock), row.holder.unwrap_or_else(|| "-".to_owned()), waiting]);

@@ -206,7 +206,7 @@ fn paused_collector_fails_a_drain_but_stops_no_deploy() {
 #[test]
 #[ignore = "needs etcd"]
 fn unhealthy_service_restarts_without_the_store() {
-    let mut cluster = farm(SITE);
+    let mut cluster = farm(&SITE.replace("name: restart,", "name: restart, lock: [],"));
     cluster.kill("h1");
     put(&cluster, "h2", "conf", "drift");
     h2_shows(&cluster, "status", "waiting for the store to withdraw value[backend]");
@@ -249,8 +249,7 @@ fn last_backend_waits_until_an_operator_lets_it_restart() {
     cluster.stop("h3");
     cluster.write("site.yaml", &site.replace("content: one", "content: two"));
     cluster.deploy(&["--wait", "0"]);
-    let reason =
-        explains(&cluster, "h2", WaitCause::Lock, "no other host with the lock `web` is healthy");
+    let reason = explains(&cluster, "h2", WaitCause::Lock, "h3 is down, and `min_up` is 1");
     assert!(reason.to_string().contains("quorate lock release h2"), "{reason}");
     assert_eq!(cluster.file("h2", "conf").unwrap(), "one");
 

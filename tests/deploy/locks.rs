@@ -14,6 +14,8 @@ use crate::deploy::sites::site;
 use crate::deploy::waits::explains;
 
 const HOSTS: [&str; 3] = ["h1", "h2", "h3"];
+const H2_IS_DOWN: &str = "h2 is down, and `min_up` is 2";
+const FAILED_ON_H2: &str = "this change has failed on h2";
 const SITE: &str = "\
 vars: {tier: web}
 resources:
@@ -46,7 +48,7 @@ fn stuck_farm() -> Cluster {
     drift(&cluster, "h2");
     cluster.gets("h2", "restarts", "1");
     drift(&cluster, "h3");
-    shows(&cluster, "h3", "the lock `web`, which h2 holds");
+    shows(&cluster, "h3", H2_IS_DOWN);
     cluster
 }
 
@@ -85,7 +87,13 @@ fn take_turns(cluster: &Cluster, restarts: &str) {
         let what = || format!("a restart: {:?}", run(cluster, "h1", "status --on all --wide"));
         let holder = left.remove(wait_with(what, || left.iter().position(has_restarted)));
         for host in &left {
-            shows(cluster, host, &format!("which {holder} holds"));
+            let status = || run(cluster, host, "status").all();
+            let names_holder = || {
+                status().contains(&format!("which {holder} holds"))
+                    || status().contains(&format!("failed on {holder}"))
+                    || status().contains(&format!("{holder} is down"))
+            };
+            wait_with(status, || names_holder().then_some(()));
             assert!(!has_restarted(host));
         }
         recover(cluster, holder);
@@ -111,18 +119,19 @@ fn deploy_and_rollback_restart_one_host_at_a_time() {
 
 #[test]
 #[ignore = "needs etcd"]
-fn broken_holder_blocks_no_repair_and_can_be_released() {
+fn broken_host_blocks_no_repair_and_can_be_overruled() {
     let cluster = stuck_farm();
-    explains(&cluster, "h2", WaitCause::LockHeld, "exec[restart] has not recovered");
-    let waiting = explains(&cluster, "h3", WaitCause::Lock, "which h2 holds");
-    assert!(!waiting.to_string().contains("lock release"), "that would spread the change");
-    prints(&cluster, "h1", "deploy status", "which h2 holds");
-    prints(&cluster, "h1", "lock list", "exec[restart] has not recovered");
+    let waiting = explains(&cluster, "h3", WaitCause::Lock, H2_IS_DOWN).to_string();
+    for way in ["Repair h2", "host remove h2", "lower `min_up`", "lock release h3"] {
+        assert!(waiting.contains(way), "{waiting}");
+    }
+    prints(&cluster, "h1", "deploy status", H2_IS_DOWN);
+    prints(&cluster, "h1", "lock list", H2_IS_DOWN);
     let mut listed = run(&cluster, "h1", "lock list --json").exits(0).json();
     listed["locks"][0].as_object_mut().unwrap().remove("why").unwrap();
     assert_eq!(
         listed["locks"],
-        json!([{"lock": "web", "holder": "h2", "waiting": ["h3"], "reason": "out"}])
+        json!([{"lock": "web", "holder": null, "waiting": ["h3"], "reason": "min-up"}])
     );
 
     fs::remove_file(cluster.path("h3", "motd")).unwrap();
@@ -133,8 +142,7 @@ fn broken_holder_blocks_no_repair_and_can_be_released() {
     cluster.gets("h2", "restarts", "11");
     cluster.gets("h3", "restarts", "");
 
-    run(&cluster, "h1", "lock release h3").exits(3).says("which h2 holds");
-    run(&cluster, "h1", "lock release h2").exits(0).says("released the lock `web` of h2");
+    run(&cluster, "h1", "lock release h3").exits(0).says("h3 may take one turn");
     cluster.gets("h3", "restarts", "1");
     recover(&cluster, "h3");
     all_locks_are_released(&cluster);
@@ -148,14 +156,14 @@ fn waiting_host_keeps_its_files_and_its_probe_across_a_kill() {
     site(&cluster, &next.replace("hello", "bye"));
     cluster.deploy(&["--on", "h1", "--wait", "0"]);
     cluster.gets("h1", "motd", "bye");
-    shows(&cluster, "h1", "which h2 holds");
+    shows(&cluster, "h1", H2_IS_DOWN);
     assert!(!run(&cluster, "h1", "status").all().contains("`noop`"));
 
     cluster.kill("h3");
     cluster.deploy(&["--wait", "0", "--on", "h3"]);
     cluster.start(&["h3"]);
     cluster.gets("h3", "motd", "bye");
-    shows(&cluster, "h3", "which h2 holds");
+    shows(&cluster, "h3", H2_IS_DOWN);
     prints(&cluster, "h3", "status --json", r#""health":"healthy""#);
     for host in ["h1", "h3"] {
         assert_eq!(cluster.file(host, "conf").unwrap(), "1");
@@ -171,10 +179,10 @@ fn fix_in_steps_begins_with_the_broken_host() {
     let curable = SITE.replace("cat HOME/conf >> HOME/restarts'", cure);
     site(&cluster, &curable.replace("'1'", "'2'"));
     cluster.deploy(&["--on", "h3"]).exits(6);
-    cluster.deploy(&[]).exits(6).says("which h3 holds");
+    cluster.deploy(&[]).exits(6).says("this change has failed on h3");
 
     site(&cluster, &curable.replace("'1'", "'3'"));
-    cluster.deploy(&["--dry-run"]).says("would wait for h3, which holds the lock `web`");
+    cluster.deploy(&["--dry-run"]).says("would wait for h3, because the lock `web`");
     cluster.deploy(&["--steps", "1,all"]).exits(0).says("step 1/2  h3");
     assert_eq!(HOSTS.map(|host| cluster.file(host, "restarts").unwrap()), ["3", "3", "23"]);
 }
@@ -184,10 +192,9 @@ fn fix_in_steps_begins_with_the_broken_host() {
 fn step_that_only_waits_for_its_turn_is_not_rolled_back() {
     let cluster = farm();
     run(&cluster, "h3", "pause 1h --drain").exits(0);
-    shows(&cluster, "h3", "holds the lock `web`");
     site(&cluster, &SITE.replace("'1'", "'2'").replace("rm -f HOME/up; ", ""));
     cluster.deploy(&["--on", "h1", "--wait", "0"]);
-    shows(&cluster, "h1", "which h3 holds");
+    shows(&cluster, "h1", "h3 is down");
 
     cluster.deploy(&["--steps", "1,all", "--wait", "2s"]).exits(6).says("nothing was rolled back");
     run(&cluster, "h3", "resume").exits(0);
@@ -253,7 +260,7 @@ fn stopped_farm() -> Cluster {
     site(&cluster, &SITE.replace("'1'", "'2'"));
     cluster.deploy(&["--on", "h2"]).exits(6);
     cluster.deploy(&["--wait", "0"]);
-    shows(&cluster, "h3", "which h2 holds");
+    shows(&cluster, "h3", FAILED_ON_H2);
     cluster
 }
 
@@ -277,40 +284,83 @@ fn stop_outlasts_its_host_until_one_release() {
 
 #[test]
 #[ignore = "needs etcd"]
-fn repair_by_hand_frees_the_lock_but_not_the_change() {
+fn repair_by_hand_does_not_free_the_change() {
     let cluster = stopped_farm();
     run(&cluster, "h2", "pause 1h").exits(0);
     fs::write(cluster.path("h2", "conf"), "1").unwrap();
     recover(&cluster, "h2");
-    shows(&cluster, "h3", "this change has failed on h2");
+    shows(&cluster, "h3", FAILED_ON_H2);
 
-    site(&cluster, &SITE.replace("'1'", "'3'").replace("rm -f HOME/up; ", ""));
+    let fix = SITE.replace("'1'", "'3'").replace("rm -f HOME/up; ", "");
+    site(&cluster, &fix.replace("refreshonly", "min_up: 1, refreshonly"));
     cluster.deploy(&["--on", "h3", "--wait", "0"]);
     cluster.gets("h3", "restarts", "3");
 }
 
 #[test]
 #[ignore = "needs etcd"]
-fn release_of_a_host_in_maintenance_lasts_until_its_end() {
+fn lower_min_up_acts_at_once_and_runs_nothing_again() {
     let cluster = farm();
+    let once =
+        "  exec:\n  - {name: once, lock: first, shell: /bin/sh, cmd: 'printf x >> HOME/runs'}\n";
+    let text = SITE.replace("  exec:\n", once);
+    site(&cluster, &text);
+    cluster.deploy(&[]).exits(0);
     run(&cluster, "h2", "pause 1h --drain").exits(0);
-    shows(&cluster, "h2", "holds the lock `web`");
-    run(&cluster, "h1", "lock release h2").exits(0);
     drift(&cluster, "h3");
+    shows(&cluster, "h3", H2_IS_DOWN);
+
+    site(
+        &cluster,
+        &text.replace("refreshonly", "min_up: 1, refreshonly").replace("first", "second"),
+    );
+    cluster.plan(&[]).exits(0).says("exec[restart] on h1 h2 h3, with min_up 1");
+    cluster.deploy(&["--wait", "0"]);
     cluster.gets("h3", "restarts", "1");
     recover(&cluster, "h3");
     all_locks_are_released(&cluster);
+    cluster.gets("h1", "restarts", "");
+    cluster.all_have("runs", "x");
 }
 
 #[test]
 #[ignore = "needs etcd"]
-fn lock_and_waiting_restart_survive_killed_agents() {
+fn lock_holds_the_release_that_brings_it() {
+    let cluster = Cluster::new();
+    site(&cluster, &SITE.replace("lock: '{{ vars.tier }}', ", "").replace("rm -f", "touch"));
+    cluster.deploy(&[]).exits(0);
+
+    site(&cluster, &SITE.replace("'1'", "'2'"));
+    cluster.deploy(&[]).exits(6);
+    let changed = HOSTS.iter().filter(|host| cluster.file(host, "conf").unwrap() == "2");
+    assert_eq!(changed.count(), 1);
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn hidden_export_waits_for_what_comes_before_it() {
+    let cluster = Cluster::new();
+    let text = "\
+resources:
+  exec: [{name: migrate, cmd: 'true'}]
+  value: [{name: '@@release', any: one, after: 'exec[migrate]'}]
+";
+    site(&cluster, text);
+    cluster.deploy(&[]).exits(0);
+    site(&cluster, &text.replace("'true'", "'false'").replace("one", "two"));
+    cluster.deploy(&[]).exits(6);
+    let exports = run(&cluster, "h1", "exports list --json").exits(0).all();
+    assert!(exports.contains("\"one\"") && !exports.contains("\"two\""), "{exports}");
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn waiting_restart_survives_killed_agents() {
     let mut cluster = stuck_farm();
     cluster.kill("h2");
     cluster.kill("h3");
     cluster.start(&["h2", "h3"]);
-    shows(&cluster, "h2", "holds the lock `web`, because exec[restart] has not recovered");
-    shows(&cluster, "h3", "which h2 holds");
+    shows(&cluster, "h3", H2_IS_DOWN);
     cluster.gets("h3", "restarts", "");
     recover(&cluster, "h2");
     cluster.gets("h3", "restarts", "1");
@@ -318,11 +368,15 @@ fn lock_and_waiting_restart_survive_killed_agents() {
 
 #[test]
 #[ignore = "needs etcd"]
-fn removal_of_a_dead_holder_frees_its_lock() {
+fn removal_that_frees_a_restart_needs_consent() {
     let mut cluster = stuck_farm();
     cluster.stop("h2");
-    run(&cluster, "h1", "lock list").exits(0).says("web   h2      h3");
-    run(&cluster, "h1", "host remove h2 --yes").exits(0);
+    prints(&cluster, "h1", "host remove h2 --dry-run", "`min_up`: exec[restart] on h3");
+    let refusal = run(&cluster, "h1", "host remove h2 --yes").all();
+    assert_eq!(cluster.file("h3", "restarts").unwrap(), "");
+
+    let (_, code) = refusal.rsplit_once("--confirm ").expect("a code");
+    run(&cluster, "h1", &format!("host remove h2 --confirm {}", code.trim())).exits(0);
     cluster.gets("h3", "restarts", "1");
 }
 
@@ -330,11 +384,16 @@ fn removal_of_a_dead_holder_frees_its_lock() {
 #[test]
 #[ignore = "needs etcd"]
 fn dead_host_loses_its_place_and_a_live_one_keeps_it() {
-    let mut cluster = stuck_farm();
+    let mut cluster = farm();
+    site(&cluster, &SITE.replace("timeout: 1,", "timeout: 600,"));
+    cluster.deploy(&[]).exits(0);
+    drift(&cluster, "h2");
+    cluster.gets("h2", "restarts", "1");
+    drift(&cluster, "h3");
+    shows(&cluster, "h3", "which h2 holds");
     let before = cluster.revision();
     drift(&cluster, "h1");
     prints(&cluster, "h1", "lock list", "h3 h1");
-    cluster.kill("h2");
     cluster.kill("h3");
     prints(&cluster, "h1", "lock list", "web   h2      h1\n");
     assert_eq!(cluster.changes("/quorate/1/s/h1/lock", before).len(), 1);
@@ -374,7 +433,7 @@ fn host_that_starts_cut_off_rolls_back_without_the_lock() {
     site(&cluster, &SITE.replace("'1'", "'2'").replace("hello", "bye"));
     cluster.deploy(&["--on", "h3", "--wait", "0"]);
     cluster.gets("h3", "motd", "bye");
-    shows(&cluster, "h3", "which h2 holds");
+    shows(&cluster, "h3", H2_IS_DOWN);
     cluster.kill("h3");
     cluster.kill("h1");
     cluster.start(&["h3"]);
@@ -383,12 +442,14 @@ fn host_that_starts_cut_off_rolls_back_without_the_lock() {
 
 #[test]
 #[ignore = "needs etcd"]
-fn renamed_or_removed_lock_is_released() {
-    let cluster = stuck_farm();
+fn renamed_lock_still_counts_a_dead_host() {
+    let mut cluster = stuck_farm();
+    cluster.stop("h2");
     site(&cluster, &SITE.replace("tier: web", "tier: front"));
     cluster.deploy(&["--wait", "0"]);
-    cluster.gets("h3", "restarts", "1");
-    shows(&cluster, "h3", "holds the lock `front`");
+    prints(&cluster, "h1", "lock list", "front");
+    shows(&cluster, "h3", H2_IS_DOWN);
+    assert_eq!(cluster.file("h3", "restarts").unwrap(), "");
 
     site(&cluster, &SITE.replace("lock: '{{ vars.tier }}', ", ""));
     cluster.deploy(&["--wait", "0"]);
@@ -453,13 +514,31 @@ fn invalid_name_of_a_lock_is_rejected() {
 fn host_in_maintenance_keeps_the_others_from_restarting() {
     let cluster = farm();
     run(&cluster, "h2", "pause 1h --drain").exits(0);
-    shows(&cluster, "h2", "holds the lock `web`");
     drift(&cluster, "h3");
-    shows(&cluster, "h3", "which h2 holds");
-
-    prints(&cluster, "h1", "pause 1h --drain", "warning: h2 holds the lock `web`");
+    shows(&cluster, "h3", H2_IS_DOWN);
     run(&cluster, "h2", "resume").exits(0);
-    shows(&cluster, "h3", "which h1 holds");
-    run(&cluster, "h1", "resume").exits(0);
     cluster.gets("h3", "restarts", "1");
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn hosts_of_one_entry_share_a_default_lock() {
+    let cluster = Cluster::new();
+    let text = "\
+resources:
+  svc:
+  - {name: db, hosts: [h1, h2]}
+  - {name: db, hosts: [h3]}
+  - {name: unprobed}
+  - {name: alone, lock: []}
+  probe: [{name: up, port: 1, every: 1s, after: ['svc[db]', 'svc[alone]']}]
+";
+    site(&cluster, text);
+    assert_eq!(
+        cluster.plan(&["--json"]).exits(0).json()["services"],
+        json!([
+            {"lock": "svc.db", "resources": ["svc[db]"], "hosts": ["h1", "h2"], "min_up": 1},
+            {"lock": "svc.db.2", "resources": ["svc[db]"], "hosts": ["h3"], "min_up": 0},
+        ])
+    );
 }

@@ -22,7 +22,7 @@ const STEPS: usize = 250;
 const LOCK_SETS: [&[&str]; 5] = [&["a"], &["a"], &["b"], &["a", "b"], &["b", "c"]];
 
 fn turn_under(locks: &Names) -> LockWish {
-    LockWish { locks: locks.clone(), is_turn: true, ..LockWish::default() }
+    LockWish { locks: locks.clone(), ..LockWish::default() }
 }
 
 fn names(locks: &[&str]) -> Names {
@@ -388,15 +388,15 @@ fn holder_gets_a_new_lock_before_those_who_wait_for_it() {
 
 #[test]
 fn stored_record_is_written_and_read_as_before() {
-    let sample = include_str!("../compat/lock-record-1-out.json").trim_end();
+    let sample = include_str!("../compat/lock-record-1.json").trim_end();
     let mut world = World::new(0, &[&["web", "db"]]);
     world.ask(0);
     let entry = &world.entries["/quorate/1/s/h0/lock"];
     assert_eq!((&entry.value[..], entry.lease), (sample.as_bytes(), None));
     assert_eq!(Claim::decode(entry).locks, names(&["db", "web"]));
 
-    let value = include_bytes!("../compat/lock-record-1.json").to_vec();
-    assert_eq!(Claim::decode(&Entry { value, ..entry.clone() }).running(), names(&["db", "web"]));
+    let value = include_bytes!("../compat/lock-record-1-out.json").to_vec();
+    assert_eq!(Claim::decode(&Entry { value, ..entry.clone() }).locks, names(&["db", "web"]));
 }
 
 #[test]

@@ -11,22 +11,46 @@ use quorate_base::diag::Span;
 
 /// The values of a site that the templates of one collect rule read. The rule compiles and
 /// evaluates its templates later, when the exports are known.
-#[derive(Clone, Default, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Bindings {
     dialect: Dialect,
+    #[serde(with = "named")]
     vars: Named,
+    #[serde(with = "named")]
     params: Named,
+    #[serde(with = "named")]
     outputs: Named,
+    #[serde(with = "named")]
     me: Named,
     item: Option<Value>,
     overruled: Vec<String>,
     role: String,
     /// The text of each template file, by its path in the site.
+    #[serde(with = "named")]
     files: Named,
     /// Whether a value comes from a secret or an output, so that no message may show a result.
     pub is_hidden: bool,
     /// Whether the content that the rule sets has a private value.
     pub is_private: bool,
+}
+
+/// Stores shared values as plain ones.
+mod named {
+    use std::collections::BTreeMap;
+    use std::sync::Arc;
+
+    use serde::{Deserialize as _, Deserializer, Serializer};
+
+    use crate::{Named, Value};
+
+    pub(super) fn serialize<S: Serializer>(all: &Named, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_map(all.iter().map(|(name, value)| (name, &**value)))
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Named, D::Error> {
+        let all = BTreeMap::<String, Value>::deserialize(from)?;
+        Ok(all.into_iter().map(|(name, value)| (name, Arc::new(value))).collect())
+    }
 }
 
 impl fmt::Debug for Bindings {

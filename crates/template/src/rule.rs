@@ -98,7 +98,20 @@ pub struct FullRule {
     pub span: Span,
 }
 
+/// All that a site contributes to a gathered resource. The rest comes from the exports.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GatherTemplate {
+    pub fields: BTreeMap<String, Value>,
+    pub bindings: Option<Arc<Bindings>>,
+}
+
 impl FullRule {
+    /// `None` for a rule without `gather`.
+    pub fn gather_template(&self) -> Option<GatherTemplate> {
+        let fields = self.gather.as_ref()?.fields.clone();
+        Some(GatherTemplate { fields, bindings: self.bindings.clone() })
+    }
+
     /// Whether `other`, another version of this rule, selects the same exports.
     pub fn takes_as(&self, other: &FullRule) -> bool {
         self.id == other.id

@@ -17,7 +17,8 @@ use quorate_base::spec;
 pub type Named = BTreeMap<String, Arc<Value>>;
 
 /// A value of a site. Two values are equal only if no template can tell them apart.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub enum Value {
     None,
     Bool(bool),
@@ -156,7 +157,7 @@ impl Equivalent<Value> for Scalar<'_> {
 }
 
 /// A fraction, which prints as in Python.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, serde::Serialize, serde::Deserialize)]
 pub struct Float(pub(super) f64);
 
 impl PartialEq for Float {
@@ -203,6 +204,19 @@ impl Dict {
     pub fn sorted(mut self) -> Self {
         self.0.sort_by(|a, _, b, _| Val::from(a).scalar().cmp(&Val::from(b).scalar()));
         self
+    }
+}
+
+/// A list of pairs, because JSON has neither ordered maps nor numbers as keys.
+impl serde::Serialize for Dict {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(self.0.iter())
+    }
+}
+
+impl<'de> serde::Deserialize<'de> for Dict {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        <Vec<(Value, Value)> as serde::Deserialize>::deserialize(deserializer).map(Dict::from_iter)
     }
 }
 

@@ -33,7 +33,7 @@ use quorate_base::ident::ResourceId;
 use quorate_exchange::desired::Planner;
 use quorate_exchange::desired::own_exports::OwnExport;
 use quorate_exchange::exchange::Site;
-use quorate_exchange::exchange::collector::Problems;
+use quorate_exchange::exchange::collector::{KeptTemplates, Problems};
 use quorate_exchange::exchange::roster::interest::Interest;
 use quorate_resources::engine::{Engine, State};
 use quorate_resources::graph::Program;
@@ -234,6 +234,12 @@ impl Desired {
         if matches!(self.newest, Newest::Rejected { .. }) {
             self.tasks.insert(Task::TryNewest);
         }
+    }
+
+    /// Gathers these resources with earlier templates, until their services get a turn.
+    pub fn keep_templates(&mut self, templates: KeptTemplates) {
+        self.active.planner.keep_templates(templates);
+        self.plan_again();
     }
 
     /// Ends the hold of a rule. Returns false if it has none.

@@ -42,6 +42,8 @@ pub(super) struct Convergence {
     pub(super) acks: Acks,
     /// See [`ConvergenceRecord::collects_from`].
     exporters: BTreeSet<String>,
+    /// See [`ConvergenceRecord::selects`].
+    selected: Option<BTreeSet<String>>,
     deploy_memory: DeployMemory,
 }
 
@@ -94,6 +96,9 @@ impl Agent {
         record.turns = turns;
         self.describe_for_view(&mut record);
         let reasons = self.convergence.reasons.clone();
+        // Without a reason to wait, the run is too short to be worth a write.
+        record.is_installing = reasons.iter().any(|reason| reason.delays)
+            && self.executor.engine.running().any(|vertex| vertex.resource.kind() == "pkg");
         let status = DeployStatus { reasons, ..self.deploy_status() };
         record.failed_drain.clone_from(&self.draining.drain.last_failure);
         record.has_worked = self.convergence.deploy_memory.observe(&status, record.converged);
@@ -114,13 +119,23 @@ impl Agent {
         if !self.desired.program().collect.is_empty() && exporters.len() <= NAMES_MAX {
             record.collects_from = Some(exporters.iter().cloned().collect());
         }
+
+        let present = self.desired.planner().selected_names();
+        let selected = &mut self.convergence.selected;
+        *selected = match self.pause.ends {
+            None => present.cloned(),
+            Some(_) => selected.as_ref().zip(present).map(|(earlier, present)| earlier | present),
+        };
+        if record.collects_from.is_some() {
+            record.selects = selected.clone().filter(|names| names.len() <= NAMES_MAX);
+        }
     }
 
-    /// Other hosts matter only to a host that applies their exports, or waits for their lock.
+    /// Other hosts matter only to a host that applies their exports, or shares a lock with them.
     fn follow_other_hosts(&mut self) {
         let me = self.settings.host.as_str();
         let collects = self.desired.planner().exporters().iter().any(|host| host != me);
-        self.online_hosts.set_needed(&self.store, collects || self.executor.services.competes());
+        self.online_hosts.set_needed(&self.store, collects || self.executor.services.has_locks());
     }
 
     /// The offline hosts whose exports this host applies, and since when they are offline.

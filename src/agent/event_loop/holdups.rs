@@ -255,7 +255,7 @@ impl Agent {
                 .map(|query| reason(WaitCause::LiveValue, query, "has no answer yet", "it answers"))
                 .collect(),
             Holdup::Resources => self.resource_reasons(),
-            Holdup::Turn => services.turn_reasons(since, around),
+            Holdup::Turn => services.turn_reasons(since),
             Holdup::TurnChecks => {
                 let service = services.checking_service();
                 let service = service.map_or("a service".to_owned(), ToString::to_string);
@@ -311,7 +311,7 @@ impl Agent {
                     pause.reason(since).ending_at(Some(until + Duration::from_millis(1)))
                 }))
             }
-            Holdup::Reboot => Vec::from_iter(services.wait_reason(&Subject::Reboot, around)),
+            Holdup::Reboot => Vec::from_iter(services.wait_reason(&Subject::Reboot)),
             Holdup::HeldLocks => Vec::from_iter(services.held_locks_reason(since)),
             Holdup::WithheldExports => services.export_reasons(around),
             Holdup::DelayedExports => {
@@ -368,8 +368,7 @@ impl Agent {
         let mut all = Vec::new();
         for (id, mut reason) in self.executor.engine.wait_reasons() {
             let subject = Subject::Resource(id.clone());
-            if let Some(reason) = self.executor.services.wait_reason(&subject, &self.surroundings())
-            {
+            if let Some(reason) = self.executor.services.wait_reason(&subject) {
                 all.push(reason);
                 continue;
             }

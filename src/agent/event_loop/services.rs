@@ -91,7 +91,7 @@ impl Agent {
         // A new agent cannot tell whether the site has changed since the last one.
         let is_new_site =
             matches!(self.executor.causes.input, Cause::Deploy | Cause::Edit | Cause::Start);
-        self.executor.services.declare_graph(graph, is_new_site);
+        self.executor.services.declare_graph(graph, &self.executor.engine, is_new_site);
     }
 
     pub(super) async fn review_services(&mut self) {
@@ -155,6 +155,10 @@ impl Agent {
     async fn carry_out(&mut self, effect: ServiceEffect) {
         match effect {
             ServiceEffect::Save(records) => self.save_services(records).await,
+            ServiceEffect::KeepTemplates(templates) => {
+                self.desired.keep_templates(templates);
+                self.apply_desired().await;
+            }
             ServiceEffect::Monitor => self.executor.monitor_recorded_probes(),
             ServiceEffect::StartOver(check) => self.executor.start_check_over(&check),
             ServiceEffect::Recheck(check) => self.executor.notes.health().recheck(&check),

@@ -73,6 +73,10 @@ impl HostSurroundings for AgentSurroundings<'_> {
         self.online_hosts.is_online(host.as_str())
     }
 
+    fn online_since(&self, host: &HostName) -> i64 {
+        self.online_hosts.online_since(host.as_str())
+    }
+
     fn is_decommissioned(&self, host: &HostName) -> bool {
         self.desired.inputs().site.is_decommissioned(host)
     }

@@ -438,6 +438,9 @@ pub(super) fn plan(
         if !retired.is_empty() {
             document["retired"] = json!(retired);
         }
+        if !checked.services.is_empty() {
+            document["services"] = json!(checked.services);
+        }
         return plan_document(document, checked, diff);
     }
     let groups = changes(checked, diff, |_| true);
@@ -453,6 +456,13 @@ pub(super) fn plan(
     });
     text += &harm_text::change_lines(&checked.harms, Palette::stdout());
     text += &forecast::lines(checked);
+    // A single host has nobody to take turns with.
+    for service in checked.services.iter().filter(|it| it.hosts.len() > 1 || it.min_up > 0) {
+        let resources = Vec::from_iter(service.resources.iter().map(|name| shown(name)));
+        let hosts = Vec::from_iter(service.hosts.iter().map(String::as_str));
+        let (resources, hosts, min_up) = (resources.join(", "), hosts.join(" "), service.min_up);
+        text += &format!("turns     {resources} on {hosts}, with min_up {min_up}\n");
+    }
     text.extend(readers.iter().map(NewReaders::to_string));
     let own = known.hosts.iter().filter(|(_, host)| !host.follows());
     let own: Vec<&str> = own.map(|(name, _)| name.as_str()).collect();

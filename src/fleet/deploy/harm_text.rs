@@ -45,6 +45,8 @@ pub(crate) fn change_lines(harms: &Harms, palette: Palette) -> String {
             Effect::RestoresSecret => "restores  the replaced secret",
             Effect::Overwrites => "replaces  what `once` has protected:",
             Effect::EmptiesRule => "empties  ",
+            Effect::ShrinksRule => "shrinks   below its `expect`:",
+            Effect::RestartsService => "restarts  below its present `min_up`:",
             Effect::ReplacesSite => "replaces ",
             // These are listed with their cause, in `warnings`.
             Effect::UndoesByName => continue,

@@ -145,7 +145,7 @@ fn engine_last_backend_keeps_serving_and_the_deploy_says_why() {
     shop.power_off("h3");
     for (release, variables) in [(2, GOOD), (3, CANNOT_START), (4, GOOD)] {
         let output = shop.deploy(release, variables, "--wait 20", 6);
-        assert!(output.contains("no other host"), "{output}");
+        assert!(output.contains("h3 is down"), "{output}");
         shop.await_answers(1, &["h2"]);
         shop.assert_no_loss(&format!("release {release} beside a backend that is off"));
     }

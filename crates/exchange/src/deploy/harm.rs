@@ -65,6 +65,10 @@ pub enum Effect {
     Overwrites,
     /// A rule that has a result now would select nothing.
     EmptiesRule,
+    /// The removal of a host takes a rule below the `min` of its `expect`.
+    ShrinksRule,
+    /// The removal of a host lets a service restart, which its present `min_up` forbids.
+    RestartsService,
     RevertsCommit,
     /// A site with another name takes the place of one that has resources.
     ReplacesSite,
@@ -104,6 +108,8 @@ impl Effect {
             | Effect::RestoresSshSetting
             | Effect::Overwrites
             | Effect::EmptiesRule
+            | Effect::ShrinksRule
+            | Effect::RestartsService
             | Effect::UndoesByName => true,
         }
     }

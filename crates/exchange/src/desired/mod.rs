@@ -8,17 +8,20 @@ use std::time::Duration;
 use crate::exchange::collector::kept::KeepCause;
 use crate::exchange::collector::outcome::KeptHosts;
 use crate::exchange::collector::{
-    self, AwaitedExport, Collector, CollectorStep, FirstResults, ImpliedEdges, KnownExports,
-    Problems, RuleDelay, SavedGuards, trace,
+    self, AwaitedExport, Collector, CollectorStep, FirstResults, ImpliedEdges, KeptTemplates,
+    KnownExports, Problems, RuleDelay, SavedGuards, trace,
 };
+use crate::exchange::convergence::NAMES_MAX;
 use crate::exchange::publish::plan::{self, WantedExport};
 use crate::exchange::{Address, Collection, Export, Policy, Site};
 use quorate_base::diag::Diagnostic;
 use quorate_base::ident::ResourceId;
+use quorate_base::spec::rule::Reference;
 use quorate_base::spec::{Meta, Semaphore};
 use quorate_protocol::verdict::{HostProblem, ProblemKind};
 use quorate_resources::graph::{
-    self, Collected, Compiled, EdgeSpec, Graph, Program, ResourceSpec, RulePlace, Vertex,
+    self, Collected, Compiled, EdgeSpec, GatheredResource, Graph, Program, ResourceSpec, RulePlace,
+    Vertex,
 };
 use quorate_resources::ledger::CollectedFrom;
 use quorate_template::matching::ThisHost;
@@ -114,6 +117,7 @@ pub struct Planner {
     /// The resources that this host has collected from other hosts and now applies.
     collected: Arc<Vec<Collected>>,
     exporters: Arc<Vec<String>>,
+    selected_names: Option<BTreeSet<String>>,
     /// The edges that the rules have added to the graph.
     edges: Arc<[EdgeSpec]>,
     implied_edges: Arc<ImpliedEdges>,
@@ -193,6 +197,11 @@ impl Planner {
         self.awaited = awaited;
     }
 
+    /// Lets the next steps gather these resources with earlier templates.
+    pub fn keep_templates(&mut self, templates: KeptTemplates) {
+        self.collector.kept_templates = templates;
+    }
+
     /// Plans the graph that should run now. If the program has mistakes, the planner returns them
     /// and keeps its previous graph and collected resources.
     pub fn step(&mut self, now: Duration, input: Input<'_>) -> Result<Plan, Vec<Diagnostic>> {
@@ -239,6 +248,7 @@ impl Planner {
             let here = self.collector.program_here(program);
             let (mut compiled, invalid) = compile(&here, &resources, &edges, overrides)?;
             add_implied_edges(&mut compiled.graph, &implied_edges);
+            compiled.graph.gathered = gathered_resources(&here, &collection.outdated);
             compiled.graph.keep(&self.graph);
             for message in compiled.messages {
                 let kind = match invalid.contains(&message) {
@@ -267,6 +277,7 @@ impl Planner {
             messages.push(warning.clone());
         }
         self.made_of = Some(MadeOf::new(&input));
+        self.selected_names = self.collector.selected_names(NAMES_MAX);
         self.exporters = Arc::new(exporters_of(&resources));
         self.collected = Arc::new(resources);
         self.kept_hosts = collection.kept_hosts;
@@ -300,7 +311,9 @@ impl Planner {
     ) -> Option<Vec<Vertex>> {
         let collected = &collection.resources;
         let same = collected.iter().map(|one| &one.id).eq(self.collected.iter().map(|one| &one.id));
+        let mut gathered = self.graph.gathered.iter();
         if !same
+            || gathered.any(|(id, own)| own.is_outdated != collection.outdated.contains(id))
             || collection.edges != *self.edges
             || collection.implied_edges != *self.implied_edges
             || quorate_resources::graph::catalog::collects(program)
@@ -395,6 +408,11 @@ impl Planner {
         &self.exporters
     }
 
+    /// See [`Collector::selected_names`].
+    pub fn selected_names(&self) -> Option<&BTreeSet<String>> {
+        self.selected_names.as_ref()
+    }
+
     /// Why this host still applies the entry of a withdrawn export.
     pub fn keep_cause(&self, export: &Address) -> Option<KeepCause> {
         self.collector.keep_cause(export, &self.collected)
@@ -483,6 +501,31 @@ fn compile(
     let metas = resources.chain(collected.iter_mut().map(|one| (&one.id, &mut one.meta)));
     metas.for_each(|(id, meta)| overrides.apply(id.kind(), Arc::make_mut(meta)));
     graph::compile_counting(&program, &collected)
+}
+
+/// See [`Graph::gathered`].
+fn gathered_resources(
+    program: &Program,
+    outdated: &[ResourceId],
+) -> BTreeMap<ResourceId, GatheredResource> {
+    let mut all = BTreeMap::new();
+    for rule in program.full_rules() {
+        let (Some(gather), Some(template)) = (&rule.gather, rule.gather_template()) else {
+            continue;
+        };
+        let edges = program.edges.iter().filter(|edge| edge.notify && edge.from == gather.id);
+        let mut notifies = Vec::from_iter(edges.map(|edge| edge.to.clone()));
+        for reference in &rule.notify {
+            if let Reference::Resource(id) = reference {
+                notifies.push(id.clone());
+            }
+        }
+        if !notifies.is_empty() {
+            let is_outdated = outdated.contains(&gather.id);
+            all.insert(gather.id.clone(), GatheredResource { template, notifies, is_outdated });
+        }
+    }
+    all
 }
 
 fn add_implied_edges(graph: &mut Graph, implied: &ImpliedEdges) {

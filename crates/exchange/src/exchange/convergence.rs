@@ -77,6 +77,12 @@ pub struct ConvergenceRecord {
     /// During a pause, no host leaves this list, because its entries stay on the machine.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub collects_from: Option<Vec<String>>,
+    /// The same for the channels, kinds and names of the exports that its rules select.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub selects: Option<BTreeSet<String>>,
+    /// Whether a `pkg` has been running for some time.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_installing: bool,
     /// Whether it withholds an export with `while`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub drained: bool,
@@ -117,6 +123,8 @@ impl ConvergenceRecord {
             roles: Vec::new(),
             groups: Vec::new(),
             collects_from: None,
+            selects: None,
+            is_installing: false,
             drained: false,
         }
     }

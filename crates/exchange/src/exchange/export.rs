@@ -33,6 +33,11 @@ impl Address {
         ExportTopic::new(&self.channel, &self.kind)
     }
 
+    /// The address without its host.
+    pub fn name_in_topic(&self) -> String {
+        format!("{}/{}/{}", self.channel, self.kind, self.name)
+    }
+
     /// The export's topic on its host, and the export itself, as the records of undos name them.
     pub fn paths(&self) -> [String; 2] {
         let topic = format!("{}/{}/{}", self.from, self.channel, self.kind);

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::deploy::progress::KnownHost;
+use crate::exchange::Address;
 use crate::exchange::acks::Absence;
 use crate::exchange::collector::kept::KeepCause;
 use quorate_base::ident::{HostName, Lenient, listed};
@@ -25,16 +26,20 @@ impl Collectors {
     /// `request` identifies the request of the host `me`, if it has made one.
     pub fn of(
         hosts: &BTreeMap<HostName, KnownHost>,
-        topics: &BTreeSet<String>,
+        exports: &BTreeSet<Address>,
         me: &HostName,
         request: Option<i64>,
     ) -> Self {
+        let topics = BTreeSet::from_iter(exports.iter().map(|export| export.slot().to_string()));
+        let names = BTreeSet::from_iter(exports.iter().map(Address::name_in_topic));
         let mut all = BTreeMap::new();
         for (name, host) in hosts {
-            let collects = host.topics().is_some_and(|collected| !collected.is_disjoint(topics));
-            // A host that cannot answer is judged by the hosts that it has last collected from.
+            let collects = host.topics().is_some_and(|collected| !collected.is_disjoint(&topics));
+            // A host that cannot answer is judged by what it has last collected.
             let sources = host.record.as_ref().and_then(|record| record.collects_from.as_ref());
-            let lacks_me = sources.is_some_and(|hosts| !hosts.contains(&me.to_string()));
+            let selected = host.record.as_ref().and_then(|record| record.selects.as_ref());
+            let lacks_me = sources.is_some_and(|hosts| !hosts.contains(&me.to_string()))
+                || selected.is_some_and(|selected| selected.is_disjoint(&names));
             let ack = request.and_then(|id| host.ack(id)).filter(|ack| ack.done);
             if !collects || (ack.is_none() && host.absence().is_some() && lacks_me) {
                 continue;
@@ -95,12 +100,24 @@ mod tests {
     fn offline_collector_fails_only_a_drain_that_it_concerns() {
         let name = |text| HostName::parse(text).unwrap();
         let topics = BTreeSet::from(["default/value".to_owned()]);
-        for (source, is_drained) in [(Some("w1"), false), (Some("db"), true), (None, false)] {
+        let exports = BTreeSet::from([Address {
+            channel: "default".into(),
+            kind: "value".into(),
+            from: name("w1"),
+            name: "backend".into(),
+        }]);
+        for (source, selected, is_drained) in [
+            (Some("w1"), Some("backend"), false),
+            (Some("w1"), Some("peer"), true),
+            (Some("db"), Some("backend"), true),
+            (None, None, false),
+        ] {
             let mut record = ConvergenceRecord::new(1, "", true);
             record.collects = topics.clone();
             record.collects_from = source.map(|host| vec![host.to_owned()]);
+            record.selects = selected.map(|name| [format!("default/value/{name}")].into());
             let hosts = [(name("lb"), KnownHost { online: false, record: Some(record) })].into();
-            let collectors = Collectors::of(&hosts, &topics, &name("w1"), None);
+            let collectors = Collectors::of(&hosts, &exports, &name("w1"), None);
             assert!(collectors.have_answered());
             assert_eq!(collectors.have_dropped(), is_drained, "{source:?}");
         }

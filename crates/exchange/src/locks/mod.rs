@@ -5,17 +5,14 @@
 //!
 //! - `s/HOST/lock-wait` is its place in the queue, which is ordered by revision. The key has a
 //!   lease, so a host that dies while it waits blocks nobody.
-//! - `s/HOST/lock` has the locks that it holds. The key has no lease, so the others go on waiting
-//!   if a restart takes the host down.
+//! - `s/HOST/lock` has the locks that it holds. The key has no lease, so that a turn outlasts a
+//!   restart of the agent.
 //!
 //! A host exchanges the first key for the second in one transaction, once it sees its own place,
 //! no earlier place, and no holder. Of two hosts, the one with the later place therefore sees one
 //! key of the other until that one has finished, however old its view is. No clock is involved.
 //!
-//! A holder that is *out* runs no turn. Its record says so, and a host whose place asks for a fix
-//! need not wait for it. A host also passes the earlier places that such a holder blocks. Its
-//! transaction then compares the holder's record, so the passed hosts cannot be free before they
-//! see the new holder. Older agents know none of this, and wait for every holder.
+//! Nobody waits for a holder that is offline. It counts as down instead, and its change as stopped.
 //!
 //! Two further keys are for the turns. `s/HOST/services` has the [`HostStanding`], which a
 //! host writes no later than it releases a lock. `s/HOST/lock-pass` tells it that an operator has
@@ -32,6 +29,6 @@ pub use self::standing::{
     FailedChange, HostStanding, ServiceChange, ServiceStanding, encode_standing,
 };
 pub use self::table::{
-    Claim, LockReason, LockRelease, LockRow, Names, Table, Wait, encode_held, encode_place,
-    held_key, mention, offline_advice, pass_key, prefix, standing_key, waiting_key,
+    Claim, LockReason, LockRelease, LockRow, Names, Table, Wait, encode_claim, held_key, mention,
+    offline_advice, pass_key, prefix, standing_key, waiting_key,
 };

@@ -76,14 +76,14 @@ pub struct FailedChange {
 #[serde(default)]
 pub struct ServiceStanding {
     pub lock: String,
+    /// Whether the service has ever been healthy on the host; see [`Self::counts`].
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_member: bool,
     #[serde(rename = "serves")]
     pub is_healthy: bool,
-    /// Whether the host keeps the lock, because its last turn has failed.
+    /// Whether the service fails its probe, although it runs and no change has broken it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub keeps_lock: bool,
-    /// Whether its last turn has failed, or its probe has failed since a change that others lack.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub is_suspect: bool,
+    pub only_fails_probe: bool,
     /// Whether a rule keeps the host from queueing for the lock.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_blocked: bool,
@@ -104,6 +104,11 @@ pub struct ServiceStanding {
 }
 
 impl ServiceStanding {
+    /// Whether the host is one of the service's hosts. An earlier agent has no `is_member`.
+    pub fn counts(&self) -> bool {
+        !self.is_lost && (self.is_member || self.is_healthy || self.passed.is_some())
+    }
+
     /// The changes that this record can hold back.
     pub fn stops(&self) -> impl Iterator<Item = &FailedChange> {
         self.failures.iter().chain(&self.trying)

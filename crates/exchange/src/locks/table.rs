@@ -28,11 +28,11 @@ pub fn mention(locks: &Names) -> String {
     format!("the {noun} {}", listed(locks.iter().map(|lock| format!("`{}`", shown(lock)))))
 }
 
-/// What an operator can do about a holder that is offline.
+/// What it means that a holder is offline.
 pub fn offline_advice(holder: &HostName) -> String {
     format!(
-        "{holder} is offline. `quorate lock release {holder}` lets the next host restart, which \
-         spreads the change even if it has broken {holder}"
+        "{holder} has gone offline in its turn, so it counts as down, and its change as stopped. \
+         `quorate lock release {holder}` lets the other hosts try that change"
     )
 }
 
@@ -68,33 +68,21 @@ fn host_of(key: &str, suffix: &str) -> Option<HostName> {
 struct Record {
     v: u32,
     locks: Names,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    out: Option<Names>,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    is_fix: bool,
+    /// The locks that an earlier agent has kept outside a turn. They hold nobody back.
+    #[serde(default, skip_serializing)]
+    out: Names,
 }
 
-fn encode(locks: &Names, rest: Record) -> Vec<u8> {
-    let record = Record { v: VERSION, locks: locks.clone(), ..rest };
+/// The record of a host that holds these locks, or waits for them.
+pub fn encode_claim(locks: &Names) -> Vec<u8> {
+    let record = Record { v: VERSION, locks: locks.clone(), out: Names::new() };
     serde_json::to_vec(&record).expect("a record has only text keys, so encoding cannot fail")
-}
-
-pub fn encode_held(locks: &Names, out: &Names) -> Vec<u8> {
-    encode(locks, Record { out: Some(out.clone()), ..Record::default() })
-}
-
-pub fn encode_place(locks: &Names, is_fix: bool) -> Vec<u8> {
-    encode(locks, Record { is_fix, ..Record::default() })
 }
 
 /// The locks that a host holds, or those that it waits for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Claim {
     pub locks: Names,
-    /// The held locks under which the host is out. An older agent does not say.
-    pub out: Option<Names>,
-    /// Whether the waiting host need not wait for those that are out.
-    pub is_fix: bool,
     pub revision: i64,
     pub lease: Option<LeaseId>,
 }
@@ -102,14 +90,9 @@ pub struct Claim {
 impl Claim {
     pub fn decode(entry: &Entry) -> Claim {
         let unreadable = |_| Record { locks: Names::from([ANY.to_owned()]), ..Record::default() };
-        let Record { locks, out, is_fix, .. } =
+        let Record { locks, out, .. } =
             serde_json::from_slice(&entry.value).unwrap_or_else(unreadable);
-        Claim { locks, out, is_fix, revision: entry.revision, lease: entry.lease }
-    }
-
-    /// The held locks under which the host may take a turn.
-    pub fn running(&self) -> Names {
-        self.out.as_ref().map_or_else(|| self.locks.clone(), |out| &self.locks - out)
+        Claim { locks: &locks - &out, revision: entry.revision, lease: entry.lease }
     }
 
     fn covers(&self, lock: &str) -> bool {
@@ -157,8 +140,8 @@ impl fmt::Display for Wait {
 pub enum LockReason {
     /// The holder takes its turn.
     Turn,
-    /// The holder is in maintenance, reboots, is offline, or has not recovered from its turn.
-    Out,
+    /// Too few hosts are up for another turn.
+    MinUp,
     /// Nobody holds the lock, but the change of the waiting hosts has failed elsewhere.
     Stopped,
 }
@@ -175,9 +158,6 @@ pub struct LockRow {
     pub why: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<Lenient<LockReason>>,
-    /// Further hosts that hold the lock, because they are out.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub also_out: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -251,28 +231,16 @@ impl Table {
         self.standings.get(host).into_iter().flat_map(|stored| &stored.services)
     }
 
-    /// Whether a holder of this lock runs no turn under it.
-    pub fn is_out(&self, holder: &HostName, lock: &str, offline: &BTreeSet<HostName>) -> bool {
-        offline.contains(holder)
-            || match self.held.get(holder).and_then(|claim| claim.out.as_ref()) {
-                Some(out) => out.contains(lock),
-                None => self.services_of(holder).any(|own| own.lock == lock && own.keeps_lock),
-            }
-    }
-
-    /// Another host that holds one of these locks. A host that waits for a fix names the `offline`
-    /// holders, and those that are out do not count.
+    /// Another host that holds one of these locks, and is not `offline`.
     pub fn holder(
         &self,
         host: &HostName,
         locks: &Names,
-        offline: Option<&BTreeSet<HostName>>,
+        offline: &BTreeSet<HostName>,
     ) -> Option<Wait> {
-        let mut others = self.held.iter().filter(|(holder, _)| *holder != host);
-        others.find_map(|(holder, claim)| {
-            let counts = |lock: &&String| offline.is_none_or(|all| !self.is_out(holder, lock, all));
-            let lock = locks.iter().filter(|lock| claim.covers(lock)).find(counts)?;
-            Some(Wait::Held { lock: lock.clone(), holder: holder.clone() })
+        let others = self.held.iter().filter(|(holder, _)| *holder != host);
+        others.filter(|(holder, _)| !offline.contains(*holder)).find_map(|(holder, claim)| {
+            Some(Wait::Held { lock: claim.shared(locks)?.clone(), holder: holder.clone() })
         })
     }
 
@@ -317,16 +285,12 @@ impl Table {
     pub fn release(&self, host: &HostName) -> Result<(LockRelease, Txn), String> {
         let pass = |locks: &Names| Op::Put {
             key: pass_key(host),
-            value: encode(locks, Record::default()),
+            value: encode_claim(locks),
             lease: None,
         };
         let blocked = self.blocked(host);
-        let held = self.held.get(host);
-        // An unhealthy host may not have to wait for a holder that is out.
-        let is_unhealthy = self.services_of(host).any(|own| own.is_blocked && !own.is_healthy);
-        let nobody = BTreeSet::new();
-        let holder = self.holder(host, &blocked, is_unhealthy.then_some(&nobody));
-        if !blocked.is_empty() && holder.is_none() && held.is_none() {
+        let held = self.held.get(host).filter(|claim| !claim.locks.is_empty());
+        if !blocked.is_empty() && held.is_none() {
             let txn = Txn { when: Vec::new(), then: vec![pass(&blocked)] };
             return Ok((LockRelease::Waiting(blocked), txn));
         }
@@ -338,7 +302,7 @@ impl Table {
                 return Ok((LockRelease::Stop(stops), txn));
             }
             let wanted = self.waiting.get(host).map_or(&blocked, |place| &place.locks);
-            return Err(match self.holder(host, wanted, None) {
+            return Err(match self.holder(host, wanted, &BTreeSet::new()) {
                 Some(wait) => format!("{host} is {wait}; see `quorate lock list`"),
                 None => format!(
                     "no host named {host} holds a lock or waits for one; see `quorate lock list`"
@@ -359,47 +323,31 @@ impl Table {
         self.passes.get(host).is_some_and(|pass| pass.locks.is_empty())
     }
 
-    /// Decides whether a host in the queue may take its locks. If so, returns the revisions of the
-    /// holders that block the earlier places.
+    /// Decides whether a host in the queue may take its locks.
     ///
     /// # Errors
     /// Says for whom the host must wait.
-    pub fn admission(
-        &self,
-        host: &HostName,
-        offline: &BTreeSet<HostName>,
-    ) -> Result<BTreeMap<HostName, i64>, Wait> {
+    pub fn admission(&self, host: &HostName, offline: &BTreeSet<HostName>) -> Result<(), Wait> {
         let place = self.waiting.get(host).ok_or(Wait::Asking)?;
-        if let Some(wait) = self.holder(host, &place.locks, place.is_fix.then_some(offline)) {
+        if let Some(wait) = self.holder(host, &place.locks, offline) {
             return Err(wait);
         }
 
         let mut earlier = Vec::from_iter(&self.waiting);
         earlier.retain(|(_, other)| other.revision < place.revision);
         earlier.sort_by_key(|(_, other)| other.revision);
-        let mut relies_on = BTreeMap::new();
         for (name, other) in earlier {
             let Some(lock) = other.shared(&place.locks) else { continue };
             // A deploy can give a holder one more lock. It must not queue behind those who wait for
             // it.
-            let blocks = |(holder, claim): &(&HostName, &Claim)| {
-                let mut shared = other.locks.iter().filter(|lock| claim.covers(lock));
-                *holder != name
-                    && shared.any(|lock| match self.is_out(holder, lock, offline) {
-                        true => !other.is_fix,
-                        false => *holder == host,
-                    })
-            };
-            let Some((holder, claim)) = self.held.iter().find(blocks) else {
+            if self.held.get(host).is_none_or(|own| own.shared(&other.locks).is_none()) {
                 // The operator needs the first host in the queue. Each step leads to an earlier
                 // place.
                 let behind = || Wait::Behind { lock: lock.clone(), host: name.clone() };
                 return Err(self.admission(name, offline).err().unwrap_or_else(behind));
-            };
-            relies_on.insert(holder.clone(), claim.revision);
+            }
         }
-        relies_on.remove(host);
-        Ok(relies_on)
+        Ok(())
     }
 
     /// The locks that are held or awaited, sorted by name. A host that a rule holds back comes
@@ -415,27 +363,25 @@ impl Table {
         let held = self.held.values().map(|claim| &claim.locks);
         let locks: BTreeSet<&String> = held.chain(queue.values()).flatten().collect();
 
-        let offline = self.held.keys().filter(|host| is_offline(host)).cloned().collect();
         let mut rows = Vec::new();
         for lock in locks {
             let holders = self.held.iter().filter(|(_, claim)| claim.locks.contains(lock));
-            let mut holders: Vec<&HostName> = holders.map(|(host, _)| host).collect();
-            holders.sort_by_key(|host| self.is_out(host, lock, &offline));
+            let holder = holders.map(|(host, _)| host).min_by_key(|host| is_offline(host));
             let is_stopped = self.standings.keys().any(|host| self.stops(host).contains(lock));
-            let reason = match holders.first() {
-                Some(host) if self.is_out(host, lock, &offline) => Some(LockReason::Out),
-                Some(_) => Some(LockReason::Turn),
-                None => is_stopped.then_some(LockReason::Stopped),
+            let is_blocked = self.standings.keys().any(|host| self.blocked(host).contains(lock));
+            let reason = match holder {
+                Some(host) if !is_offline(host) => Some(LockReason::Turn),
+                _ if is_stopped => Some(LockReason::Stopped),
+                _ => is_blocked.then_some(LockReason::MinUp),
             };
 
             let waiting = queue.iter().filter(|(_, locks)| locks.contains(lock));
             rows.push(LockRow {
                 lock: lock.clone(),
-                holder: holders.first().map(ToString::to_string),
+                holder: holder.map(ToString::to_string),
                 waiting: waiting.map(|((_, host), _)| host.to_string()).collect(),
                 why: None,
                 reason: reason.map(Lenient::Known),
-                also_out: holders.iter().skip(1).map(ToString::to_string).collect(),
             });
         }
         rows

@@ -1,11 +1,8 @@
 //! What a host tells the operator's commands about its turns.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
-
-use crate::deploy::progress::KnownHost;
-use quorate_base::ident::{HostName, listed, shown};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -27,11 +24,25 @@ pub struct TurnReport {
 #[serde(default)]
 pub struct ServiceReport {
     pub lock: String,
-    pub is_held: bool,
-    /// Whether the host keeps the lock, because its turn has failed.
+    /// The service, as `kind[name]`. An earlier agent does not say.
+    pub resource: String,
+    /// As the site declares it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub min_up: Option<usize>,
+    /// Whether the host is one of the service's hosts.
+    pub is_member: bool,
+    /// Whether the last turn has failed on the host, which was healthy before.
     pub has_failed: bool,
     pub serves: bool,
-    pub has_exports: bool,
+    /// Whether the host is down by itself, so that `min_up` does not hold it back.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_down: bool,
+    /// Whether a refresh is a reload.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub reloads: bool,
+    /// Whether only `min_up` keeps the service from its turn.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_min_up: bool,
     /// If the service is unhealthy, although it has worked: the resources that this makes fail.
     pub symptoms: BTreeSet<String>,
     /// The deploys whose change has failed on this host, and is therefore stopped for all others.
@@ -54,58 +65,4 @@ impl TurnReport {
     pub fn is_unhealthy(&self) -> bool {
         self.symptoms().next().is_some()
     }
-}
-
-/// Says for whom a restart on the `changed` hosts would have to wait, one sentence for each lock.
-pub fn expected_waits(
-    hosts: &BTreeMap<HostName, KnownHost>,
-    changed: &BTreeSet<&HostName>,
-) -> Vec<String> {
-    let mut locks: BTreeMap<&str, Vec<(&HostName, &KnownHost, &ServiceReport)>> = BTreeMap::new();
-    for (name, host) in hosts {
-        for service in host.turns().into_iter().flat_map(|report| &report.services) {
-            locks.entry(&service.lock).or_default().push((name, host, service));
-        }
-    }
-
-    let mut sentences = Vec::new();
-    for (lock, members) in locks {
-        let lock = shown(lock);
-        let all: BTreeSet<&HostName> = members.iter().map(|(name, ..)| *name).collect();
-        let others = |one: &HostName| Vec::from_iter(all.iter().filter(|name| **name != one));
-
-        if let Some((holder, host, service)) = members.iter().find(|(.., service)| service.is_held)
-        {
-            let mut waiting = others(holder);
-            waiting.retain(|name| changed.contains(*name));
-            let why = match host.record.as_ref() {
-                _ if !host.online => " and is offline",
-                Some(record) if record.is_paused() => " and is paused",
-                _ if service.has_failed => ", because its last turn has failed",
-                _ => continue,
-            };
-            if !waiting.is_empty() {
-                let waiting = listed(waiting);
-                sentences.push(format!(
-                    "a restart on {waiting} would wait for {holder}, which holds the lock \
-                     `{lock}`{why}"
-                ));
-            }
-            continue;
-        }
-
-        let mut serving = members.iter().filter(|(_, host, service)| host.online && service.serves);
-        if let (Some((last, _, service)), None) = (serving.next(), serving.next())
-            && service.has_exports
-            && changed.contains(last)
-            && all.len() > 1
-        {
-            sentences.push(format!(
-                "a restart on {last} would wait for {}, because no other host with the lock \
-                 `{lock}` is healthy",
-                listed(others(last))
-            ));
-        }
-    }
-    sentences
 }

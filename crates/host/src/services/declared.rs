@@ -1,5 +1,5 @@
 //! Finds the services of a graph: each resource with a lock or a `while` export, together with the
-//! resources whose change would restart it, its package, its probes and those exports.
+//! resources whose change would restart it, its packages, its probes and those exports.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -7,16 +7,19 @@ use std::time::Duration;
 
 use sha2::{Digest as _, Sha256};
 
-use super::record::{Definitions, RecordedExport, fields_to_json};
+use super::record::{Definitions, RecordedExport, RecordedTemplate, fields_to_json, resource_id};
 use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::secrets;
 use quorate_base::spec::Value;
 use quorate_base::spec::rule::duration;
 use quorate_exchange::gate::backends::Backends;
+use quorate_exchange::turns::{Neighbours, ServiceLock, of_kind, service_locks};
+use quorate_resources::engine::{Engine, State};
 use quorate_resources::graph::{Graph, Origin, Vertex};
 use quorate_resources::kind::ledger::UNDO;
 use quorate_resources::kind::puppet::PUPPET;
-use quorate_resources::kind::{gives_access, probe_timeout, restart_lock, str_field};
+use quorate_resources::kind::restart_lock::is_term;
+use quorate_resources::kind::{gives_access, private, probe_fall, probe_timeout, str_field};
 
 /// The number of hex digits in a digest. It only has to tell a few versions apart.
 const DIGEST_DIGITS: usize = 16;
@@ -25,6 +28,7 @@ const DIGEST_DIGITS: usize = 16;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Service {
     pub(super) lock: Option<String>,
+    pub(super) min_up: Option<usize>,
     pub(super) definitions: Definitions,
     /// The digest of the parts, without their secrets.
     pub(super) public_digest: String,
@@ -43,6 +47,8 @@ pub(super) struct Service {
     /// The longest `every` and the longest `timeout` of its probes.
     pub(super) probe_interval: Duration,
     pub(super) probe_timeout: Duration,
+    /// How long its slowest probe needs to notice a failure.
+    pub(super) probe_delay: Duration,
 }
 
 /// How a resource affects its service.
@@ -52,91 +58,44 @@ pub(super) struct PartRole {
     pub(super) is_reloaded: bool,
     /// It can change although its own definition has not, as an undo or a `purge` can.
     pub(super) follows_others: bool,
+    /// It is gathered, and the graph has it as an earlier template makes it.
+    pub(super) has_old_template: bool,
 }
 
 pub(super) type Services = BTreeMap<ResourceId, Service>;
 
-/// The edges of a graph, in both directions.
-#[derive(Default)]
-struct Neighbours<'g> {
-    after: BTreeMap<&'g ResourceId, Vec<&'g ResourceId>>,
-    /// With `true`, the earlier resource notifies the later one.
-    before: BTreeMap<&'g ResourceId, Vec<(&'g ResourceId, bool)>>,
-}
-
-impl<'g> Neighbours<'g> {
-    fn of(graph: &'g Graph) -> Self {
-        let mut all = Neighbours::default();
-        for ((from, to), edge) in graph.edges.iter().filter(|(_, edge)| !edge.is_written_order()) {
-            all.after.entry(from).or_default().push(to);
-            all.before.entry(to).or_default().push((from, edge.notify));
-        }
-        all
-    }
-
-    /// The resources before this one, or with `only_notifiers` those that can refresh it.
-    fn earlier(&self, id: &'g ResourceId, only_notifiers: bool) -> BTreeSet<&'g ResourceId> {
-        let mut seen = BTreeSet::new();
-        let mut open = vec![id];
-        while let Some(id) = open.pop() {
-            for &(earlier, notifies) in self.before.get(id).into_iter().flatten() {
-                if (notifies || !only_notifiers) && seen.insert(earlier) {
-                    open.push(earlier);
-                }
-            }
-        }
-        seen
-    }
-
-    /// Stops at the next `svc` or locked command, and at the border of a role or class. Later
-    /// probes check other things.
-    fn probes_after(&self, id: &'g ResourceId, graph: &Graph) -> BTreeSet<&'g ResourceId> {
-        // A unit owns the probes after a migration that follows it.
-        let is_command = id.kind() != "svc";
-        let is_border = |next: &ResourceId| {
-            let lock =
-                graph.vertices.get(next).and_then(|own| restart_lock::of(next.kind(), &own.fields));
-            matches!(next.kind(), "svc" | "noop" | PUPPET) || (is_command && lock.is_some())
-        };
-        let mut seen = BTreeSet::new();
-        let mut open = vec![id];
-        while let Some(id) = open.pop() {
-            for &next in self.after.get(id).into_iter().flatten() {
-                if !is_border(next) && seen.insert(next) {
-                    open.push(next);
-                }
-            }
-        }
-        seen.retain(|id| id.kind() == "probe");
-        seen
-    }
-}
-
-fn of_kind<'g>(graph: &'g Graph, kind: &'g str) -> impl Iterator<Item = &'g Vertex> {
-    let from_here = graph.vertices.range(ResourceId::new(kind, "")..);
-    from_here.map(|(_, vertex)| &**vertex).take_while(move |vertex| vertex.id.kind() == kind)
-}
-
 pub(super) fn services(graph: &Graph, backends: &Backends, me: &HostName) -> Services {
-    let mut heads = BTreeMap::new();
-    for vertex in restart_lock::KINDS.into_iter().flat_map(|kind| of_kind(graph, kind)) {
-        if restart_lock::of(vertex.id.kind(), &vertex.fields).is_some() {
-            heads.insert(&vertex.id, vertex);
-        }
-    }
-    for id in backends.values().flat_map(|backend| &backend.services) {
-        heads.extend(graph.vertices.get(id).map(|vertex| (id, &**vertex)));
-    }
-    heads.retain(|_, vertex| !vertex.meta.noop);
+    let mut locks = service_locks(graph, backends);
+    let exporting = backends.values().flat_map(|backend| &backend.services);
+    let heads = locks.keys().chain(exporting).filter_map(|id| graph.vertices.get_key_value(id));
+    let heads = BTreeMap::from_iter(heads.filter(|(_, head)| !head.meta.noop));
     if heads.is_empty() {
         return Services::new();
     }
 
     let neighbours = Neighbours::of(graph);
-    let describe = |(id, head): (&ResourceId, &Vertex)| {
-        (id.clone(), describe(head, graph, &neighbours, backends, me))
-    };
-    heads.into_iter().map(describe).collect()
+    let mut services = Services::new();
+    for (id, head) in heads {
+        let mut service = describe(head, graph, &neighbours, backends, me);
+        if let Some(ServiceLock { name, min_up }) = locks.remove(id) {
+            service.lock = Some(name);
+            service.min_up = min_up;
+        }
+        services.insert(id.clone(), service);
+    }
+    services
+}
+
+/// Describes a resource of the running graph that has not taken turns so far. `None` unless it
+/// works.
+pub(super) fn running_service(id: &ResourceId, engine: &Engine, me: &HostName) -> Option<Service> {
+    let graph = engine.graph()?;
+    let head = graph.vertices.get(id)?;
+    let service = describe(head, graph, &Neighbours::of(graph), &Backends::new(), me);
+    let checks = service.definitions.checks.keys().map(|check| resource_id(check));
+    let mut all = checks.chain(service.parts.keys().cloned()).chain([id.clone()]);
+    let is_applied = all.all(|own| engine.state_of(&own) == Some(State::Ok));
+    (is_applied && !service.stays_stopped).then_some(service)
 }
 
 fn describe<'g>(
@@ -148,12 +107,7 @@ fn describe<'g>(
 ) -> Service {
     let id = &head.id;
     let state = str_field(&head.fields, "state").filter(|_| id.kind() == "svc");
-    let mut service = Service {
-        lock: restart_lock::of(id.kind(), &head.fields)
-            .map(|lock| secrets::hide(lock).into_owned()),
-        stays_stopped: state == Some("stopped"),
-        ..Service::default()
-    };
+    let mut service = Service { stays_stopped: state == Some("stopped"), ..Service::default() };
 
     let mut checks = neighbours.probes_after(id, graph);
     for (address, backend) in backends.iter().filter(|(_, backend)| backend.services.contains(id)) {
@@ -173,6 +127,8 @@ fn describe<'g>(
         if let Some(probe) = vertex.filter(|_| check.kind() == "probe") {
             service.probe_interval = service.probe_interval.max(interval(probe));
             service.probe_timeout = service.probe_timeout.max(probe_timeout(Some(&probe.fields)));
+            let delay = interval(probe).saturating_mul(probe_fall(&probe.fields) + 1);
+            service.probe_delay = service.probe_delay.max(delay);
         }
         let probe = vertex.filter(repeats);
         let fields = probe.filter(|probe| probe.receives.is_empty()).map(|probe| &probe.fields);
@@ -207,31 +163,39 @@ fn add_parts<'g>(
     if str_field(&head.fields, "refresh") != Some("none") {
         ids = neighbours.earlier(&head.id, true);
     }
-    let direct = neighbours.before.get(&head.id).into_iter().flatten().map(|(id, _)| *id);
-    ids.extend(direct.filter(|id| id.kind() == "pkg" && id.name() == head.id.name()));
+    ids.extend(neighbours.directly_before(&head.id).filter(|id| id.kind() == "pkg"));
 
     let restart_paths = head.resource.restart_paths();
-    let mut defined = vec![head];
-    for part in ids.into_iter().filter_map(|id| graph.vertices.get(id)) {
+    let mut defined = vec![(&head.id, fields_to_json(&head.fields))];
+    for id in ids {
+        let part = graph.vertices.get(id);
+        let is_local = part.is_some_and(|part| part.origin == Origin::Local);
+        let gathered = graph.gathered.get(id).filter(|_| !is_local);
         // A unit must be able to start at any time, and a collected value belongs to no release.
-        let is_exempt = matches!(part.id.kind(), "svc" | "timer" | "output" | "noop" | PUPPET);
-        if is_exempt || part.origin != Origin::Local || part.meta.noop {
+        let is_exempt = matches!(id.kind(), "svc" | "timer" | "output" | "noop" | PUPPET);
+        if is_exempt || (!is_local && gathered.is_none()) || part.is_some_and(|it| it.meta.noop) {
             continue;
         }
 
-        let path = part.resource.writes_at();
+        let path = part.and_then(|part| part.resource.writes_at());
         let is_read_at_start = |paths: &Vec<PathBuf>| {
             path.iter().any(|path| paths.iter().any(|top| path.starts_with(top)))
         };
-        let is_undo = part.id.kind() == UNDO;
+        let is_undo = id.kind() == UNDO;
         let role = PartRole {
-            is_reloaded: part.id.kind() != "pkg"
+            is_reloaded: id.kind() != "pkg"
                 && restart_paths.as_ref().is_some_and(|paths| !is_read_at_start(paths)),
-            follows_others: is_undo || part.resource.depends_on_managed_paths(),
+            follows_others: is_undo
+                || part.is_some_and(|part| part.resource.depends_on_managed_paths()),
+            has_old_template: gathered.is_some_and(|gathered| gathered.is_outdated),
         };
-        service.parts.insert(part.id.clone(), role);
-        if !is_undo {
-            defined.push(part);
+        service.parts.insert(id.clone(), role);
+        if let Some(gathered) = gathered {
+            let template = RecordedTemplate::of(&gathered.template);
+            defined.push((id, template.definition()));
+            service.definitions.templates.insert(id.to_string(), template);
+        } else if let Some(part) = part.filter(|_| !is_undo) {
+            defined.push((id, fields_to_json(&part.fields)));
         }
     }
 
@@ -241,17 +205,16 @@ fn add_parts<'g>(
         public.update(text);
         neutral.update(text.replace(me.as_str(), ""));
     };
-    for vertex in defined {
+    for (id, fields) in defined {
         let mut own = Sha256::new();
-        let counts = |name: &str| name != "lock" && name != quorate_resources::kind::private::MARK;
-        for (name, value) in vertex.fields.iter().filter(|(name, _)| counts(name)) {
-            let value = value.to_json();
+        let counts = |name: &str| !is_term(id.kind(), name) && name != private::MARK;
+        for (name, value) in fields.iter().filter(|(name, _)| counts(name)) {
             let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
             own.update(format!("{name}\0{text}\0"));
             add_public(&format!("{name}\0{}\0", secrets::hide(&text)));
         }
-        add_public(&secrets::hide(&vertex.id.to_string()));
-        service.definitions.parts.insert(vertex.id.to_string(), short(own));
+        add_public(&secrets::hide(&id.to_string()));
+        service.definitions.parts.insert(id.to_string(), short(own));
     }
     service.public_digest = short(public);
     service.neutral_digest = Some(short(neutral)).filter(|own| *own != service.public_digest);

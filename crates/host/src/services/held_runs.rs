@@ -55,6 +55,8 @@ pub enum RunFate {
 pub struct HeldRuns {
     /// The resources that may only check.
     guarded: BTreeSet<ResourceId>,
+    /// The gathered resources that still have their old template. They run, but count as changes.
+    outdated: BTreeSet<ResourceId>,
     /// The resources after a guarded one that has something to change.
     dependents: BTreeSet<ResourceId>,
     /// The services themselves, which must be able to start while their parts wait.
@@ -88,6 +90,9 @@ impl HeldRuns {
     pub fn take_graph(&mut self, graph: &Graph) {
         self.changes.retain(|id| graph.vertices.contains_key(id));
         self.refreshes.retain(|id| graph.vertices.contains_key(id));
+        let outdated = graph.gathered.iter().filter(|(_, gathered)| gathered.is_outdated);
+        self.outdated = outdated.map(|(id, _)| id.clone()).collect();
+        self.changes.extend(self.outdated.intersection(&self.guarded).cloned());
         self.dependents.clear();
         for id in Vec::from_iter(self.changes.intersection(&self.guarded).cloned()) {
             self.add_dependents(id, graph);
@@ -125,8 +130,8 @@ impl HeldRuns {
                 || gives_access(id)
                 || found.origin != Origin::Local
         };
-        let must_wait =
-            self.guarded.contains(id) || (is_new && self.dependents.contains(id) && !is_exempt());
+        let must_wait = (self.guarded.contains(id) && !self.outdated.contains(id))
+            || (is_new && self.dependents.contains(id) && !is_exempt());
         if must_wait {
             self.checking.insert(run);
         }
@@ -170,7 +175,9 @@ impl HeldRuns {
         self.has_news = true;
         let is_settled = *ended.result == Ok(Outcome::Unchanged) && !ended.refreshed;
         if !has_only_checked || is_settled || engine.vertex(ended.vertex).is_none() {
-            self.changes.remove(id);
+            if !self.outdated.contains(id) {
+                self.changes.remove(id);
+            }
             return RunFate::Finished;
         }
 

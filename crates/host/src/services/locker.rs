@@ -4,7 +4,7 @@
 //! So each request compares the keys of the host, and the host relies only on a record that it has
 //! written since it last asked for a release. That write makes all earlier requests fail.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use super::stops::add_failure;
 use quorate_base::ident::HostName;
@@ -19,10 +19,6 @@ use quorate_exchange::locks::{
 #[derive(Clone, Debug, Default)]
 pub struct LockWish {
     pub locks: Names,
-    /// Otherwise, the host wants them to go out.
-    pub is_turn: bool,
-    /// Whether the host need not wait for those that are out.
-    pub is_fix: bool,
     /// The changes that the turn tries, each with its lock. They are stored with the locks.
     pub changes: Vec<(String, FailedChange)>,
 }
@@ -33,21 +29,19 @@ pub struct Demand {
     pub wanted: Vec<LockWish>,
     /// The locks that the host must keep as they are, if it has them.
     pub keeps: Names,
-    /// The locks that it must keep because it is out.
-    pub out: Names,
-    /// The other holders that are offline, and therefore out.
+    /// The other holders that are offline, so that nobody waits for them.
     pub offline: BTreeSet<HostName>,
     /// `None` leaves the standing as the store has it.
     pub standing: Option<HostStanding>,
+    /// The revision at which the host has come online. Nobody trusts an older standing.
+    pub online_since: i64,
     /// The revision of the operator's pass that the host has acted on.
     pub used_pass: Option<i64>,
 }
 
 impl Demand {
     pub(super) fn needs(&self, lock: &String) -> bool {
-        self.keeps.contains(lock)
-            || self.out.contains(lock)
-            || self.wanted.iter().any(|wish| wish.locks.contains(lock))
+        self.keeps.contains(lock) || self.wanted.iter().any(|wish| wish.locks.contains(lock))
     }
 }
 
@@ -64,18 +58,10 @@ pub enum LockEvent {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Step {
-    Queue {
-        locks: Names,
-        is_fix: bool,
-    },
+    Queue(Names),
     Leave,
     /// Writes the held locks, and gives up the place in the queue.
-    Hold {
-        locks: Names,
-        out: Names,
-        /// The records of other hosts that must still be as they are.
-        relies_on: BTreeMap<HostName, i64>,
-    },
+    Hold(Names),
     Release,
 }
 
@@ -101,7 +87,7 @@ pub struct LockRequest {
 impl LockRequest {
     /// Whether [`LockRequest::txn`] needs a new lease.
     pub fn needs_lease(&self) -> bool {
-        matches!(self.step, Some(Step::Queue { .. }))
+        matches!(self.step, Some(Step::Queue(_)))
     }
 
     pub fn txn(&self, lease: Option<LeaseId>) -> Txn {
@@ -113,7 +99,7 @@ impl LockRequest {
             Some(revision) => Compare::Revision(key.clone(), revision),
             None => Compare::Missing(key.clone()),
         };
-        let mut when = vec![
+        let when = vec![
             unchanged(&held, self.expected.held),
             unchanged(&waiting, self.expected.waiting),
             unchanged(&standing, self.expected.standing),
@@ -122,15 +108,12 @@ impl LockRequest {
 
         let mut then = match &self.step {
             None => Vec::new(),
-            Some(Step::Queue { locks, is_fix }) => {
-                vec![Op::Put { key: waiting, value: locks::encode_place(locks, *is_fix), lease }]
+            Some(Step::Queue(locks)) => {
+                vec![Op::Put { key: waiting, value: locks::encode_claim(locks), lease }]
             }
             Some(Step::Leave) => vec![Op::Delete { key: waiting }],
-            Some(Step::Hold { locks, out, relies_on }) => {
-                for (other, revision) in relies_on {
-                    when.push(Compare::Revision(held_key(other), *revision));
-                }
-                let value = locks::encode_held(locks, out);
+            Some(Step::Hold(locks)) => {
+                let value = locks::encode_claim(locks);
                 vec![Op::Put { key: held, value, lease: None }, Op::Delete { key: waiting }]
             }
             Some(Step::Release) => vec![Op::Delete { key: held }],
@@ -231,7 +214,11 @@ impl Locker {
 
         let step = self.next_step(table, demand);
         let is_outdated = |wanted: &HostStanding| match stored_standing {
-            Some(stored) => wanted.is_empty() || stored.services != *wanted,
+            Some(stored) => {
+                wanted.is_empty()
+                    || stored.services != *wanted
+                    || stored.revision < demand.online_since
+            }
             None => !wanted.is_empty(),
         };
         let standing = self.standing(step.as_ref(), demand).filter(is_outdated);
@@ -243,10 +230,7 @@ impl Locker {
 
         match (&step, &mut self.confirmed) {
             (Some(Step::Release), confirmed) => *confirmed = None,
-            (Some(Step::Hold { locks, out, .. }), Some(own)) => {
-                own.locks.retain(|lock| locks.contains(lock));
-                own.out.get_or_insert_default().extend(out.iter().cloned());
-            }
+            (Some(Step::Hold(locks)), Some(own)) => own.locks.retain(|lock| locks.contains(lock)),
             _ => {}
         }
         self.tried = Some(expected);
@@ -259,9 +243,9 @@ impl Locker {
     /// it stays known whatever becomes of the host.
     fn standing(&self, step: Option<&Step>, demand: &Demand) -> Option<HostStanding> {
         let running = match step {
-            Some(Step::Hold { locks, out, .. }) => locks - out,
+            Some(Step::Hold(locks)) => locks.clone(),
             Some(Step::Release) => Names::new(),
-            _ => self.stored().map(Claim::running).unwrap_or_default(),
+            _ => self.stored().map(|held| held.locks.clone()).unwrap_or_default(),
         };
         let mut standing = demand.standing.clone()?;
         let turns = demand.wanted.iter().filter(|wish| wish.locks.is_subset(&running));
@@ -283,74 +267,54 @@ impl Locker {
 
     /// Whether these held locks are all that the wish needs.
     fn fulfils(&self, held: &Claim, wish: &LockWish, offline: &BTreeSet<HostName>) -> bool {
-        if !wish.is_turn {
-            return wish.locks.is_subset(&held.locks);
-        }
-        // A host that has got the lock for a fix may have recovered since.
-        let is_blocked = |table: &Table| {
-            table.holder(&self.host, &wish.locks, wish.is_fix.then_some(offline)).is_some()
-        };
-        wish.locks.is_subset(&held.running()) && !self.table.as_ref().is_some_and(is_blocked)
+        // Another holder may have been offline when this host took the lock.
+        let is_blocked = |table: &Table| table.holder(&self.host, &wish.locks, offline).is_some();
+        wish.locks.is_subset(&held.locks) && !self.table.as_ref().is_some_and(is_blocked)
     }
 
     fn next_step(&self, table: &Table, demand: &Demand) -> Option<Step> {
         let offline = &demand.offline;
         let is_fulfilled =
             |wish: &&LockWish| self.stored().is_some_and(|held| self.fulfils(held, wish, offline));
-        let mut running = Names::new();
         let mut locks = Names::new();
         if let Some(held) = self.stored() {
             // Two hosts that kept a part of a turn's locks could wait for each other.
+            locks = &held.locks & &demand.keeps;
             for wish in demand.wanted.iter().filter(is_fulfilled) {
-                let names = if wish.is_turn { &mut running } else { &mut locks };
-                names.extend(wish.locks.iter().cloned());
+                locks.extend(wish.locks.iter().cloned());
             }
-            running.extend(&held.running() & &demand.keeps);
-            locks.extend(&held.locks & &(&demand.keeps | &demand.out));
-            locks.extend(running.iter().cloned());
             if locks.is_empty() {
                 return Some(Step::Release);
             }
-
-            let is_current = |claim: &Claim| claim.locks == locks && claim.running() == running;
-            if !is_current(held) || !self.confirmed.as_ref().is_some_and(is_current) {
-                let out = &locks - &running;
-                return Some(Step::Hold { locks, out, relies_on: BTreeMap::new() });
+            if held.locks != locks || self.confirmed.as_ref().is_none_or(|own| own.locks != locks) {
+                return Some(Step::Hold(locks));
             }
         }
 
         // The host has one place in the queue. It goes to a turn whose locks are free, if any are.
         let missing = demand.wanted.iter().filter(|wish| !is_fulfilled(wish));
         let rank = |wish: &&LockWish| {
-            let holder = table.holder(&self.host, &wish.locks, wish.is_fix.then_some(offline));
-            (holder.is_some(), !self.is_placed(wish))
+            (table.holder(&self.host, &wish.locks, offline).is_some(), !self.is_placed(wish))
         };
         let Some(wish) = missing.min_by_key(rank) else {
             return self.place().map(|_| Step::Leave);
         };
         if !self.is_placed(wish) {
-            return Some(Step::Queue { locks: wish.locks.clone(), is_fix: wish.is_fix });
+            return Some(Step::Queue(wish.locks.clone()));
         }
-
-        let relies_on = table.admission(&self.host, offline).ok()?;
-        locks.extend(wish.locks.iter().cloned());
-        if wish.is_turn {
-            running.extend(wish.locks.iter().cloned());
-        }
-        let out = &locks - &running;
-        Some(Step::Hold { locks, out, relies_on })
+        table.admission(&self.host, offline).ok()?;
+        Some(Step::Hold(&locks | &wish.locks))
     }
 
     fn is_placed(&self, wish: &LockWish) -> bool {
-        self.place().is_some_and(|place| place.locks == wish.locks && place.is_fix == wish.is_fix)
+        self.place().is_some_and(|place| place.locks == wish.locks)
     }
 
     fn answered(&mut self, result: Result<Committed, StoreError>) {
-        if let Some(LockRequest { step: Some(Step::Hold { locks, out, .. }), .. }) =
-            self.in_flight.take()
+        if let Some(LockRequest { step: Some(Step::Hold(locks)), .. }) = self.in_flight.take()
             && let Ok(Committed { applied: true, revision, .. }) = result
         {
-            self.confirmed = Some(Claim { locks, out: Some(out), revision, ..Claim::default() });
+            self.confirmed = Some(Claim { locks, revision, lease: None });
             self.notice_loss();
         }
         self.write_error = result.err();
@@ -358,18 +322,12 @@ impl Locker {
 
     /// Whether a restart under this lock may begin. A holder needs no store for that.
     pub fn holds(&self, lock: &str) -> bool {
-        self.confirmed.as_ref().is_some_and(|own| own.running().contains(lock))
+        self.confirmed.as_ref().is_some_and(|own| own.locks.contains(lock))
     }
 
     /// `None` until the store has been read.
     pub fn table(&self) -> Option<&Table> {
         self.table.as_ref()
-    }
-
-    /// Whether another host keeps a lock because its turn has failed.
-    pub fn has_failed(&self, holder: &HostName) -> bool {
-        let standing = self.table.as_ref().and_then(|table| table.standings.get(holder));
-        standing.is_some_and(|stored| stored.services.iter().any(|service| service.keeps_lock))
     }
 
     /// The locks that the store lists as held by this host.
@@ -409,7 +367,7 @@ impl Locker {
             return Some(Wait::Store(error.to_string()));
         }
         let Some(table) = &self.table else { return Some(Wait::Asking) };
-        let holder = table.holder(&self.host, &wish.locks, wish.is_fix.then_some(offline));
+        let holder = table.holder(&self.host, &wish.locks, offline);
         let in_queue =
             || table.admission(&self.host, offline).err().filter(|_| self.is_placed(wish));
         Some(holder.or_else(in_queue).unwrap_or(Wait::Asking))

@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `declared` | which resources of a graph make up a service |
 //! | `turns`, `tracked`, `rules` | when a service gets its turn, and whether that has passed |
+//! | `peers`, `min_up` | how the other hosts are, and whether enough of them are up |
 //! | `stops` | when a change counts as failed on this host, and when that ends |
 //! | `gate` | which exports are published, and when a drain is over |
 //! | `locker` | what the host writes to take and release its locks |
@@ -17,6 +18,8 @@ mod declared;
 mod gate;
 mod held_runs;
 mod locker;
+mod min_up;
+mod peers;
 mod reasons;
 mod record;
 mod rules;
@@ -38,6 +41,7 @@ pub use self::view::{CheckHealth, HostSurroundings};
 use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::spec::Fields;
 use quorate_exchange::exchange::Address;
+use quorate_exchange::exchange::collector::KeptTemplates;
 use quorate_exchange::gate::backends::Backends;
 use quorate_exchange::gate::collectors::Collectors;
 use quorate_exchange::locks::{Names, mention};
@@ -53,6 +57,8 @@ pub type RecordedProbes = BTreeMap<ResourceId, Option<Fields>>;
 pub enum ServiceEffect {
     /// Keep these records for [`HostServices::recall`]. `None` means that there are none.
     Save(Option<Vec<u8>>),
+    /// Gather these resources with earlier templates, and run the resulting graph.
+    KeepTemplates(KeptTemplates),
     /// [`HostServices::recorded_probes`] has changed.
     Monitor,
     /// The check counts as unhealthy until it has passed `rise` times.
@@ -79,6 +85,7 @@ pub struct HostServices {
     /// `None` while the host has nothing to do with locks, so that it causes no traffic.
     locker: Option<Locker>,
     probes: RecordedProbes,
+    templates: KeptTemplates,
     /// The held locks, as the last effect has reported them.
     reported_locks: Names,
     /// The held locks that the host no longer needs.
@@ -110,6 +117,7 @@ impl HostServices {
             gate: Gate::default(),
             locker: None,
             probes: RecordedProbes::new(),
+            templates: KeptTemplates::new(),
             reported_locks: Names::new(),
             given_up_locks: Names::new(),
             effects: Vec::new(),
@@ -125,12 +133,12 @@ impl HostServices {
 
     /// Finds the services of a graph that is about to run, and what must wait for their turns.
     /// `is_new_site` says that a deploy or a graph file has caused it, and no fact or export.
-    pub fn declare_graph(&mut self, graph: &Graph, is_new_site: bool) {
+    pub fn declare_graph(&mut self, graph: &Graph, engine: &Engine, is_new_site: bool) {
         if self.held.is_ending() {
             return;
         }
         // A service that leaves in the middle of its turn must not find it open when it returns.
-        for lost in self.turns.declare_graph(graph, is_new_site, &self.name) {
+        for lost in self.turns.declare_graph(graph, engine, is_new_site, &self.name) {
             self.held.revoke(&lost);
             self.end_interruption(&Subject::Resource(lost));
         }
@@ -265,6 +273,10 @@ impl HostServices {
         };
         let protected = self.turns.service_ids().chain(self.gate.services()).cloned().collect();
         self.held.restrict(restrictions.guarded, restrictions.exempt, protected);
+        if self.templates != restrictions.templates {
+            self.templates = restrictions.templates;
+            self.effects.push(ServiceEffect::KeepTemplates(self.templates.clone()));
+        }
         if self.probes != restrictions.probes {
             self.probes = restrictions.probes;
             self.effects.push(ServiceEffect::Monitor);
@@ -362,11 +374,6 @@ impl HostServices {
     /// A service whose probes have not decided about its turn yet.
     pub fn checking_service(&self) -> Option<&ResourceId> {
         self.turns.checking_service()
-    }
-
-    /// Whether the host must follow which hosts are online.
-    pub fn competes(&self) -> bool {
-        self.turns.competes()
     }
 
     /// `None` on a host without locks.

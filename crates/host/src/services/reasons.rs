@@ -7,7 +7,7 @@ use super::rules::TurnWait;
 use super::view::RunState;
 use super::{CheckHealth, HostServices, HostSurroundings, Subject};
 use quorate_base::ident::ResourceId;
-use quorate_exchange::locks::{Names, Wait, mention};
+use quorate_exchange::locks::mention;
 use quorate_exchange::questions::DrainState;
 use quorate_protocol::verdict::{WaitCause, WaitReason};
 use quorate_resources::engine::Engine;
@@ -19,16 +19,6 @@ impl HostServices {
         let state = self.gate.state(subject)?;
         Some(match (subject, self.turns.wait_of(subject), state) {
             (Subject::Reboot, Some(wait), _) => DrainState::Locked(wait.to_string()),
-            (
-                Subject::Maintenance,
-                Some(TurnWait::Lock(Wait::Held { lock, holder })),
-                DrainState::Drained(text),
-            ) => {
-                let lock = mention(&Names::from([lock.clone()]));
-                DrainState::Drained(format!(
-                    "{text}; warning: {holder} holds {lock}, so it may be out of service too"
-                ))
-            }
             (.., state) => state,
         })
     }
@@ -40,24 +30,20 @@ impl HostServices {
     }
 
     /// Why the subject may not interrupt its service yet.
-    pub fn wait_reason(
-        &self,
-        subject: &Subject,
-        around: &dyn HostSurroundings,
-    ) -> Option<WaitReason> {
+    pub fn wait_reason(&self, subject: &Subject) -> Option<WaitReason> {
         let reason = self.gate.wait_reason(subject);
         let Some(wait) = self.turns.wait_of(subject) else { return reason };
 
         let since = Duration::from_millis(reason.map_or(0, |reason| reason.since_ms));
         let mut reason =
             WaitReason::new(WaitCause::Lock, subject, format!("is {wait}"), since, wait.end());
-        reason.advice = wait.advice(&self.name, around);
+        reason.advice = wait.advice(&self.name);
         reason.needs_operator = matches!(wait, TurnWait::Stopped { .. });
         Some(reason)
     }
 
     /// Why the services whose parts wait have not got their turn yet.
-    pub fn turn_reasons(&self, since: Duration, around: &dyn HostSurroundings) -> Vec<WaitReason> {
+    pub fn turn_reasons(&self, since: Duration) -> Vec<WaitReason> {
         let mut reasons = Vec::new();
         // The engine explains a service whose own run waits.
         for id in self.turns.wanting_services().filter(|id| !self.held.asks_to_interrupt(id)) {
@@ -66,7 +52,7 @@ impl HostServices {
                 WaitReason::new(WaitCause::Drain, id, why, since, "that one is drained")
             };
             let subject = Subject::Resource(id.clone());
-            reasons.push(self.wait_reason(&subject, around).unwrap_or_else(shares));
+            reasons.push(self.wait_reason(&subject).unwrap_or_else(shares));
         }
         reasons
     }
@@ -107,21 +93,13 @@ impl HostServices {
         };
 
         if self.gate.has_asked(&Subject::Maintenance) {
-            return Some(reason(" for maintenance", "the pause ends"));
+            return Some(reason(" for maintenance", "that begins"));
         }
         if self.gate.has_asked(&Subject::Reboot) {
             return Some(reason(" for a job", "its services are healthy afterwards"));
         }
         Some(match (self.turns.lock_keeper(), locker.error()) {
-            (Some((id, true)), _) => {
-                let cause = format!(", because {id} has not recovered from its turn");
-                reason(&cause, "it is healthy").with_advice(format!(
-                    "Repair it, deploy a fix or roll back. `quorate lock release {}` would let \
-                     the next host restart with the same change",
-                    self.name
-                ))
-            }
-            (Some((id, false)), _) => reason(&format!(" for the restart of {id}"), "it is healthy"),
+            (Some(id), _) => reason(&format!(" for the restart of {id}"), "it is healthy"),
             (None, Some(error)) => reason(&format!(", because {error}"), "the store answers"),
             (None, None) => reason("", "its restart is over"),
         })

@@ -13,6 +13,7 @@ use quorate_base::spec::{Fields, Value};
 use quorate_exchange::exchange::Address;
 use quorate_exchange::gate::backends::{Backend, ExportContent};
 use quorate_exchange::locks::{FailedChange, ServiceChange};
+use quorate_template::{Bindings, GatherTemplate};
 
 const VERSION: u32 = 1;
 
@@ -28,6 +29,49 @@ pub(super) struct Definitions {
     /// The probes and units that show whether it works, with the fields of each probe that repeats.
     pub(super) checks: BTreeMap<String, Option<JsonFields>>,
     pub(super) exports: Vec<RecordedExport>,
+    /// The templates of the parts that are gathered.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) templates: BTreeMap<String, RecordedTemplate>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct RecordedTemplate {
+    fields: JsonFields,
+    bindings: Option<Bindings>,
+}
+
+impl RecordedTemplate {
+    pub(super) fn of(template: &GatherTemplate) -> Self {
+        let fields = template.fields.iter().map(|(name, value)| (name.clone(), value.to_json()));
+        RecordedTemplate {
+            fields: fields.collect(),
+            bindings: template.bindings.as_deref().cloned(),
+        }
+    }
+
+    pub(super) fn template(&self) -> GatherTemplate {
+        let fields = self.fields.iter().map(|(name, value)| (name.clone(), value_from_json(value)));
+        GatherTemplate { fields: fields.collect(), bindings: self.bindings.clone().map(Into::into) }
+    }
+
+    /// What a digest must cover. Each bound text is a field of its own, because a secret could not
+    /// be found and hidden in the escaped form of JSON.
+    pub(super) fn definition(&self) -> JsonFields {
+        let mut all = self.fields.clone();
+        let mut open = vec![(String::new(), serde_json::json!(self.bindings))];
+        while let Some((path, value)) = open.pop() {
+            match value {
+                Json::Object(entries) => {
+                    open.extend(entries.into_iter().map(|(key, it)| (format!("{path}.{key}"), it)));
+                }
+                Json::Array(items) => {
+                    open.extend((0..).zip(items).map(|(at, it)| (format!("{path}.{at}"), it)));
+                }
+                value => drop(all.insert(path, value)),
+            }
+        }
+        all
+    }
 }
 
 /// An export with `while`. Its recipients are missing, because they always follow the site.
@@ -90,7 +134,7 @@ pub(super) enum TurnStage {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Turn {
     pub(super) stage: TurnStage,
-    /// Whether the host was healthy before. Only then does a failure keep the lock.
+    /// Whether the host was healthy before. Only then does a failure stop the change everywhere.
     #[serde(rename = "was_serving")]
     pub(super) was_healthy: bool,
     /// The checks that were already failing while the host was healthy.
@@ -135,6 +179,9 @@ pub(super) enum Suspicion {
 #[serde(default)]
 pub(super) struct ServiceRecord {
     pub(super) lock: Option<String>,
+    /// The lock before a rename, for as long as an offline host is known only under that name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) former_lock: Option<String>,
     /// Whether the service has ever been healthy on this host.
     pub(super) has_worked: bool,
     pub(super) can_reload: bool,
@@ -211,13 +258,16 @@ impl SavedServices {
         saved.filter(|saved| saved.v == VERSION).unwrap_or_default()
     }
 
-    /// Leaves out the probes and exports that have a secret.
+    /// Leaves out the probes, exports and templates that have a secret.
     pub(super) fn encode(mut self) -> Vec<u8> {
         let has_secret = |fields: &mut JsonFields| fields.values().any(is_secret);
         for running in self.services.values_mut().filter_map(|record| record.running.as_mut()) {
             for fields in running.checks.values_mut() {
                 fields.take_if(has_secret);
             }
+            running.templates.retain(|_, own| {
+                !own.bindings.as_ref().is_some_and(|it| it.is_hidden || it.is_private)
+            });
             for export in &mut running.exports {
                 export.fields.take_if(|fields| export.is_sealed || has_secret(fields));
             }

@@ -1,16 +1,15 @@
 //! Rules 3 to 6 of [`super::turns`]: which services take a turn together, and whether the standing
 //! of the other hosts lets them queue for their locks.
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
-use super::gate::{Gate, Subject};
 use super::locker::LockWish;
+use super::peers::LockPeers;
 use super::tracked::{Condition, TrackedService};
-use super::view::{HostSurroundings, HostView};
-use quorate_base::ident::{HostName, listed, shown};
-use quorate_exchange::locks::{Names, ServiceChange, ServiceStanding, Table, Wait, offline_advice};
+use super::view::HostView;
+use quorate_base::ident::{HostName, counted, listed};
+use quorate_exchange::locks::{Names, Wait};
 
 /// How long a healthy host lets an unhealthy one reach the queue first.
 pub(super) const HEAD_START: Duration = Duration::from_secs(1);
@@ -21,10 +20,11 @@ pub(super) enum TurnWait {
     Lock(Wait),
     /// The host does not know yet whether its service works.
     FirstCheck,
-    /// None of the `others` is healthy.
-    LastBackend {
-        lock: String,
-        others: Vec<HostName>,
+    /// Too few other hosts are up.
+    MinUp {
+        min_up: usize,
+        up: usize,
+        down: Vec<HostName>,
     },
     /// The change has failed on this other host.
     Stopped {
@@ -34,24 +34,12 @@ pub(super) enum TurnWait {
     /// This other host has taken the change, and it is not known that it works there.
     Unproven(HostName),
     UnhealthyHostFirst(HostName),
-    /// The probes of this host fail, and a change may have broken that other one.
-    BrokenHostFirst(HostName),
 }
 
 impl TurnWait {
     /// Whether `quorate lock release` lets the waiting host go on.
     pub(super) fn can_be_overridden(&self) -> bool {
-        matches!(
-            self,
-            TurnWait::LastBackend { .. }
-                | TurnWait::Stopped { .. }
-                | TurnWait::Unproven(_)
-                | TurnWait::BrokenHostFirst(_)
-        )
-    }
-
-    pub(super) fn depends_on_other_hosts(&self) -> bool {
-        self.can_be_overridden() || matches!(self, TurnWait::Lock(Wait::Held { .. }))
+        matches!(self, TurnWait::MinUp { .. } | TurnWait::Stopped { .. } | TurnWait::Unproven(_))
     }
 
     /// Continues the word "until".
@@ -59,41 +47,41 @@ impl TurnWait {
         match self {
             TurnWait::Lock(_) => "the lock is free".to_owned(),
             TurnWait::FirstCheck => "that check ends".to_owned(),
-            TurnWait::LastBackend { .. } => "another host is healthy".to_owned(),
+            TurnWait::MinUp { .. } => "enough hosts are up".to_owned(),
             TurnWait::Stopped { host, was_healthy: true } | TurnWait::Unproven(host) => {
                 format!("{host} passes with it, or you deploy a fix")
             }
             TurnWait::Stopped { .. } => "it passes somewhere, or you deploy a fix".to_owned(),
             TurnWait::UnhealthyHostFirst(host) => format!("{host} has had its turn"),
-            TurnWait::BrokenHostFirst(host) => format!("{host} is healthy again"),
         }
     }
 
-    /// What the operator of the waiting host `me` can do. Only a holder knows whether it restarts,
-    /// is in maintenance or has a bad release, so a release is proposed only for an offline one.
-    pub(super) fn advice(&self, me: &HostName, around: &dyn HostSurroundings) -> Option<String> {
+    /// For a command that shows nothing else while it waits.
+    pub(super) fn with_advice(&self, me: &HostName) -> String {
+        self.advice(me).map_or_else(|| self.to_string(), |advice| format!("{self}. {advice}"))
+    }
+
+    /// What the operator of the waiting host `me` can do.
+    pub(super) fn advice(&self, me: &HostName) -> Option<String> {
         Some(match self {
-            TurnWait::Lock(Wait::Held { holder, .. })
-                if around.is_online(holder) == Some(false) =>
-            {
-                offline_advice(holder)
-            }
             TurnWait::Lock(Wait::Held { holder, .. }) => {
                 format!("`quorate status --on {holder}` shows why")
             }
-            TurnWait::LastBackend { .. } => format!(
-                "`quorate lock release {me}` lets it restart anyway, which interrupts the service"
-            ),
+            TurnWait::MinUp { down, .. } => {
+                let repair = down
+                    .first()
+                    .map(|host| format!("Repair {host}, or run `quorate host remove {host}`. "));
+                format!(
+                    "{}A lower `min_up` or `quorate lock release {me}` lets it go on anyway",
+                    repair.unwrap_or_default()
+                )
+            }
             TurnWait::Stopped { host, was_healthy: true } | TurnWait::Unproven(host) => {
                 format!("`quorate lock release {host}` lets the other hosts try the change anyway")
             }
             TurnWait::Stopped { .. } => {
                 format!("`quorate lock release {me}` lets it try the change anyway")
             }
-            TurnWait::BrokenHostFirst(host) => format!(
-                "`quorate lock release {me}` lets it restart anyway, even if the service then \
-                 lacks both {me} and {host}"
-            ),
             _ => return None,
         })
     }
@@ -105,12 +93,17 @@ impl fmt::Display for TurnWait {
         match self {
             TurnWait::Lock(wait) => wait.fmt(f),
             TurnWait::FirstCheck => f.write_str("waiting for the first check of its probe"),
-            TurnWait::LastBackend { lock, others } => write!(
-                f,
-                "waiting for {}, because no other host with the lock `{}` is healthy",
-                listed(others),
-                shown(lock)
-            ),
+            TurnWait::MinUp { min_up, up, down } if down.is_empty() => {
+                write!(
+                    f,
+                    "waiting, because `min_up` is {min_up}, and its lock has {} in all",
+                    counted(up + 1, "host")
+                )
+            }
+            TurnWait::MinUp { min_up, down, .. } => {
+                let verb = if down.len() == 1 { "is" } else { "are" };
+                write!(f, "waiting, because {} {verb} down, and `min_up` is {min_up}", listed(down))
+            }
             TurnWait::Stopped { host, was_healthy: true } => {
                 write!(f, "waiting, because this change has failed on {host}")
             }
@@ -122,9 +115,6 @@ impl fmt::Display for TurnWait {
             }
             TurnWait::UnhealthyHostFirst(host) => {
                 write!(f, "waiting for {host}, which is unhealthy and goes first")
-            }
-            TurnWait::BrokenHostFirst(host) => {
-                write!(f, "waiting for {host}, which a change may have broken")
             }
         }
     }
@@ -141,11 +131,10 @@ pub(super) struct TurnPlan<'a> {
 
 impl TurnPlan<'_> {
     pub(super) fn wish(&self, host: HostView<'_>) -> LockWish {
-        let mut wish = LockWish { is_turn: true, ..LockWish::default() };
+        let mut wish = LockWish::default();
         for member in &self.members {
             let Some(lock) = &member.service.lock else { continue };
             wish.locks.insert(lock.clone());
-            wish.is_fix |= member.needs_fix(host);
             let change = member.next_trial(host).filter(|_| self.has_change);
             wish.changes.extend(change.map(|change| (lock.clone(), change)));
         }
@@ -159,7 +148,6 @@ pub(super) struct TurnRules<'a> {
     /// The locks under which an operator has allowed one turn despite rules 4 and 5.
     pub(super) overrides: &'a Names,
     pub(super) now: Duration,
-    pub(super) gate: &'a Gate,
     pub(super) host: HostView<'a>,
 }
 
@@ -167,16 +155,14 @@ impl<'a> TurnRules<'a> {
     pub(super) fn plan(&self, tracked: &'a TrackedService) -> TurnPlan<'a> {
         let mut members = self.group_of(tracked);
         let mut obstacle = members.iter().find_map(|member| self.stop(member));
-        obstacle = obstacle.or_else(|| members.iter().find_map(|own| self.last_backend(own)));
+        obstacle = obstacle.or_else(|| members.iter().find_map(|own| self.min_up_for_turn(own)));
 
         // Rule 6: a restart that is due anyway does not wait with the change.
         let has_change = obstacle.is_none() || !tracked.can_restart_without_change(self.host);
         if !has_change {
             members = vec![tracked];
-            obstacle = self.last_backend(tracked);
+            obstacle = self.min_up_for_turn(tracked);
         }
-
-        obstacle = obstacle.or_else(|| members.iter().find_map(|own| self.broken_host_first(own)));
 
         let is_unchecked = |own: &&TrackedService| {
             own.service.lock.is_some()
@@ -225,21 +211,14 @@ impl<'a> TurnRules<'a> {
         peers.stop_of(&tracked.next_trial(self.host)?.change, tracked)
     }
 
-    pub(super) fn last_backend(&self, tracked: &'a TrackedService) -> Option<TurnWait> {
-        let is_listed = tracked.may_be_listed()
-            && tracked.may_be_healthy(self.host)
-            && !self.gate.is_open(&Subject::Maintenance);
-        self.peers(tracked).filter(|_| is_listed)?.last_backend()
+    pub(super) fn min_up(&self, tracked: &'a TrackedService) -> Option<TurnWait> {
+        self.peers(tracked)?;
+        tracked.wait_for_min_up(self.host)
     }
 
-    /// A restart of a bystander could cost the quorum while another member is down.
-    fn broken_host_first(&self, tracked: &'a TrackedService) -> Option<TurnWait> {
-        let peers = self.peers(tracked)?;
-        let has_turn = tracked.is_in_turn() && self.host.locker?.holds(peers.lock);
-        if has_turn || !tracked.is_bystander(self.host) {
-            return None;
-        }
-        peers.suspect().cloned().map(TurnWait::BrokenHostFirst)
+    /// The hosts behind a running turn stay in the queue, and count again when it has ended.
+    fn min_up_for_turn(&self, tracked: &'a TrackedService) -> Option<TurnWait> {
+        self.min_up(tracked).filter(|_| self.peers(tracked).is_some_and(|it| !it.is_turn_running()))
     }
 
     fn unhealthy_host_first(&self, tracked: &'a TrackedService) -> Option<TurnWait> {
@@ -249,145 +228,5 @@ impl<'a> TurnRules<'a> {
         }
         let is_early = tracked.wants_since.is_some_and(|since| self.now < since + HEAD_START);
         peers.unhealthy_host_first(is_early && tracked.is_outdated())
-    }
-}
-
-/// The other hosts of one lock.
-pub(super) struct LockPeers<'a> {
-    lock: &'a str,
-    table: &'a Table,
-    host: HostView<'a>,
-}
-
-impl<'a> LockPeers<'a> {
-    /// `None` until the store has been read.
-    pub(super) fn of(lock: &'a str, host: HostView<'a>) -> Option<Self> {
-        Some(LockPeers { lock, table: host.locker?.table()?, host })
-    }
-
-    /// Includes the hosts that were removed, or have lost the service.
-    fn records(&self) -> impl Iterator<Item = (&'a HostName, &'a ServiceStanding)> {
-        let hosts = self.table.standings.iter().filter(|(name, _)| *name != self.host.name);
-        let all =
-            hosts.flat_map(|(name, stored)| stored.services.iter().map(move |own| (name, own)));
-        all.filter(|(_, service)| service.lock == self.lock)
-    }
-
-    fn current(&self) -> impl Iterator<Item = (&'a HostName, &'a ServiceStanding)> {
-        let around = self.host.around;
-        self.records().filter(|(name, own)| !own.is_lost && !around.is_decommissioned(name))
-    }
-
-    fn services(&self) -> impl Iterator<Item = (&'a HostName, &'a ServiceStanding)> {
-        self.current().filter(|(_, service)| !service.is_command)
-    }
-
-    fn unhealthy(&self) -> BTreeSet<&'a HostName> {
-        self.services().filter(|(_, service)| !service.is_healthy).map(|(name, _)| name).collect()
-    }
-
-    /// An unhealthy host that a turn may have broken.
-    fn suspect(&self) -> Option<&'a HostName> {
-        let suspects = self.services().filter(|(_, own)| own.is_suspect && !own.is_healthy);
-        suspects.map(|(name, _)| name).find(|name| !self.table.is_forgiven(name))
-    }
-
-    /// The change with which each host has last worked.
-    pub(super) fn passed(&self) -> impl Iterator<Item = &'a ServiceChange> {
-        self.current().filter_map(|(_, service)| service.passed.as_ref())
-    }
-
-    /// Whether none of them wants a change any more, because a later deploy has replaced it.
-    pub(super) fn have_left_behind(&self, change: &ServiceChange) -> bool {
-        self.passed().all(|passed| passed.is_newer_than(change))
-    }
-
-    /// Whether a rule keeps one of them from its turn.
-    pub(super) fn is_any_blocked(&self) -> bool {
-        self.current().any(|(_, service)| service.is_blocked)
-    }
-
-    /// Whether another host takes its turn, or is out.
-    pub(super) fn is_lock_taken(&self) -> bool {
-        let mut others = self.table.held.iter().filter(|(name, _)| *name != self.host.name);
-        others.any(|(_, claim)| claim.locks.contains(self.lock))
-    }
-
-    /// Rule 4: a host with published exports restarts only while another host is healthy.
-    fn last_backend(&self) -> Option<TurnWait> {
-        let around = self.host.around;
-        let others: BTreeSet<&HostName> = self.services().map(|(name, _)| name).collect();
-        for other in others.difference(&self.unhealthy()) {
-            match around.is_online(other) {
-                Some(true) => return None,
-                Some(false) => {}
-                None => return Some(TurnWait::Lock(Wait::Asking)),
-            }
-        }
-        if others.is_empty() {
-            return None;
-        }
-        let others = others.into_iter().cloned().collect();
-        Some(TurnWait::LastBackend { lock: self.lock.to_owned(), others })
-    }
-
-    /// Rule 5: why `tracked` may not take this change.
-    fn stop_of(&self, change: &ServiceChange, tracked: &TrackedService) -> Option<TurnWait> {
-        let may_try = || {
-            tracked.may_be_healthy(self.host) || self.passed().any(|passed| passed.is_same(change))
-        };
-        let is_over = |failed: &ServiceChange| {
-            let own = tracked.record.passed.as_ref();
-            let is_rolled_back_to = |deploy| failed.deploys.contains(&deploy);
-            own.is_some_and(|own| own.is_newer_than(failed))
-                && self.have_left_behind(failed)
-                && !self.host.around.deploy().is_some_and(is_rolled_back_to)
-        };
-
-        for (name, service) in self.records().filter(|(name, _)| !self.table.is_forgiven(name)) {
-            // A later deploy may have corrected what only that host got from the shared one.
-            let is_corrected = service.passed.as_ref().is_some_and(|own| own.is_same(change));
-            for failure in &service.failures {
-                let is_same = failure.change.has_same_definitions(change)
-                    || (failure.change.is_same(change) && !is_corrected);
-                if is_same && (failure.was_healthy || !may_try()) && !is_over(&failure.change) {
-                    let was_healthy = failure.was_healthy;
-                    return Some(TurnWait::Stopped { host: name.clone(), was_healthy });
-                }
-            }
-
-            // The hosts behind a running turn stay in the queue.
-            let is_running = || self.host.runs_turn(name, self.lock);
-            // A host that is unhealthy after its turn waits for this one to return, and says more
-            // only then. While a third host is healthy, no probe fails for the whole cluster.
-            let awaits_this_host = || {
-                self.host.has_lock(self.lock)
-                    && is_corrected
-                    && tracked.needs_fix(self.host)
-                    && self.services().all(|(_, other)| !other.is_healthy)
-            };
-            if let Some(trial) = &service.trying
-                && trial.change.is_same(change)
-                && (trial.was_healthy || !may_try())
-                && !is_over(&trial.change)
-                && !is_running()
-                && !awaits_this_host()
-            {
-                return Some(TurnWait::Unproven(name.clone()));
-            }
-        }
-        None
-    }
-
-    /// A healthy host lets the unhealthy ones in the queue go first. With `is_early`, it also gives
-    /// them time to get there, because a deploy does not reach all hosts at the same moment.
-    fn unhealthy_host_first(&self, is_early: bool) -> Option<TurnWait> {
-        let is_queued = |name: &HostName| {
-            self.table.waiting.get(name).is_some_and(|place| place.locks.contains(self.lock))
-        };
-        let may_queue =
-            |name: &HostName| is_early && self.host.around.is_online(name) != Some(false);
-        let first = self.unhealthy().into_iter().find(|name| is_queued(name) || may_queue(name))?;
-        Some(TurnWait::UnhealthyHostFirst(first.clone()))
     }
 }

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
+use super::peers::{LockPeers, PeerState};
 use super::record::{Probation, ServiceRecord, Suspicion, Turn, TurnStage};
-use super::rules::LockPeers;
 use super::tracked::{Condition, TrackedService};
 use super::turns::TurnEffect;
 use super::view::{HostView, RunState};
@@ -36,13 +36,6 @@ impl ServiceRecord {
             return Some(FailedChange { change: change.clone(), was_healthy: true });
         }
         self.turn_trial().filter(|trial| !self.failures.contains(trial))
-    }
-
-    /// Whether a turn may have broken the service.
-    pub(super) fn is_suspect(&self) -> bool {
-        let has_failed = |turn: &Turn| turn.stage == TurnStage::Failed && !turn.is_forgiven;
-        self.turn.as_ref().is_some_and(has_failed)
-            || self.probation.as_ref().is_some_and(|own| own.suspicion.is_some())
     }
 
     /// Stops the change of the present turn.
@@ -197,7 +190,9 @@ impl TrackedService {
             (_, Some(_)) if host.held.is_paused() => return Some(self.fail_late()),
             (Condition::Healthy, _) | (Condition::Unchecked | Condition::Uncertain, None) => None,
             // A probe may test the whole cluster, so it says little while another host is away.
-            _ if peers.is_lock_taken() => Some(Suspicion::AwaitsOtherHost),
+            _ if peers.is_turn_running() || self.fails_with_peer(PeerState::Down, host) => {
+                Some(Suspicion::AwaitsOtherHost)
+            }
             (_, Some(Suspicion::AwaitsOtherHost)) => {
                 effect = Some(TurnEffect::StartOver(self.checks().to_vec()));
                 Some(Suspicion::AwaitsCheck)
@@ -208,16 +203,6 @@ impl TrackedService {
         self.record.probation.as_mut()?.suspicion = suspicion;
         self.is_revised |= suspicion != before;
         effect
-    }
-
-    /// While another host has the lock instead of this one, a failing probe may be about that host.
-    pub(super) fn follow_other_holders(&mut self, host: HostView<'_>) {
-        let (Some(lock), Some(turn)) = (&self.service.lock, &mut self.record.turn) else { return };
-        let Some(peers) = LockPeers::of(lock, host) else { return };
-        if !turn.may_be_intact && !host.has_lock(lock) && peers.is_lock_taken() {
-            turn.may_be_intact = true;
-            self.is_revised = true;
-        }
     }
 
     /// The change has broken the host after all, as if its turn had failed.

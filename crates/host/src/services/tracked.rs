@@ -6,14 +6,18 @@ use std::time::Duration;
 
 use super::declared::Service;
 use super::gate::{Gate, Offer, Subject};
+use super::min_up::Outages;
+use super::peers::LockPeers;
 use super::record::{Definitions, ServiceRecord, Turn, TurnStage, fields_from_json, resource_id};
 use super::rules::HEAD_START;
 use super::stops::CHANGES_MAX;
 use super::turns::TurnEffect;
 use super::view::{CheckHealth, HostView, RunState};
 use quorate_base::ident::{HostName, ResourceId};
+use quorate_base::secrets;
 use quorate_base::spec::Fields;
 use quorate_exchange::exchange::Address;
+use quorate_exchange::exchange::collector::KeptTemplates;
 use quorate_exchange::gate::backends::{Backend, Backends};
 use quorate_exchange::locks::{ServiceChange, ServiceStanding};
 use quorate_exchange::turns::ServiceReport;
@@ -62,6 +66,7 @@ pub(super) struct TrackedService {
     pub(super) wants_since: Option<Duration>,
     /// Since when the service is healthy with a change that it has stopped.
     pub(super) healthy_since: Option<Duration>,
+    pub(super) outages: Outages,
     /// When the checks after a reload begin. Until then, an old worker may answer them.
     checks_begin: Option<Duration>,
     /// The last [`super::HeldRuns::refresh_count`].
@@ -91,10 +96,26 @@ impl TrackedService {
             is_published: false,
             wants_since: None,
             healthy_since: None,
+            outages: Outages::default(),
             checks_begin: None,
             refresh_count: 0,
             is_restart_requested: false,
         }
+    }
+
+    /// Begins to track a service that already works as `running` describes it. So a lock holds
+    /// even the release that brings it.
+    pub(super) fn of_running(id: ResourceId, running: Service) -> Self {
+        let change = ServiceChange { digest: running.public_digest, ..ServiceChange::default() };
+        let record = ServiceRecord {
+            has_worked: true,
+            wanted: change.clone(),
+            wanted_parts: running.definitions.parts.clone(),
+            passed: Some(change),
+            running: Some(running.definitions),
+            ..ServiceRecord::default()
+        };
+        TrackedService::new(id, record)
     }
 
     pub(super) fn subject(&self) -> Subject {
@@ -106,12 +127,9 @@ impl TrackedService {
         if self.service == service && !self.is_revised {
             return;
         }
-        // A renamed lock is another lock, and the host has not failed under it.
-        if std::mem::replace(&mut self.record.lock, service.lock.clone()) != service.lock
-            && let Some(turn) =
-                self.record.turn.as_mut().filter(|turn| turn.stage == TurnStage::Failed)
-        {
-            turn.was_healthy = false;
+        if self.record.lock != service.lock {
+            let former = std::mem::replace(&mut self.record.lock, service.lock.clone());
+            self.record.former_lock = former.or(self.record.former_lock.take());
         }
         let is_new_change = self.record.wanted_parts != service.definitions.parts;
         if is_new_change {
@@ -268,6 +286,15 @@ impl TrackedService {
         guarded
     }
 
+    /// The templates with which the gathered parts follow the exports until the turn. Without its
+    /// template, such a part stays as it is.
+    pub(super) fn kept_templates(&self) -> KeptTemplates {
+        let all = self.record.running.iter().flat_map(|running| &running.templates);
+        let all = all.map(|(name, recorded)| (resource_id(name), recorded));
+        let waiting = all.filter(|(id, _)| self.needs_turn_for(id));
+        waiting.map(|(id, recorded)| (id, recorded.template())).collect()
+    }
+
     /// The parts that have found something to change, and wait for the turn.
     pub(super) fn waiting_parts<'a>(
         &'a self,
@@ -340,11 +367,23 @@ impl TrackedService {
             && !(self.has_unloaded_parts() && self.may_be_healthy(host))
     }
 
-    /// Rule 6: whether the service is down anyway, so that its turn can take nothing away. A probe
-    /// alone does not show that, because it may test a cluster that needs this member.
-    pub(super) fn needs_fix(&self, host: HostView<'_>) -> bool {
-        let is_broken = self.record.turn.as_ref().is_some_and(Turn::is_broken_if_unhealthy);
-        self.condition(host) == Condition::Unhealthy && (is_broken || !self.exports.is_empty())
+    /// Whether the service has not been healthy since a turn has changed it.
+    pub(super) fn is_broken(&self, host: HostView<'_>) -> bool {
+        self.record.turn.as_ref().is_some_and(|turn| !turn.may_be_intact)
+            && self.condition(host) != Condition::Healthy
+    }
+
+    /// Whether its unit does not run.
+    pub(super) fn is_stopped(&self, host: HostView<'_>) -> bool {
+        host.health(&self.id) == CheckHealth::Unhealthy
+    }
+
+    /// Whether no balancer can list a service with exports. One that the agent has adopted gets
+    /// them only with its first restart.
+    pub(super) fn is_withdrawn(&self, host: HostView<'_>) -> bool {
+        self.condition(host) == Condition::Unhealthy
+            || (!self.is_published && self.record.running.is_none())
+            || self.exports.iter().any(|(address, _)| host.is_refused(address))
     }
 
     /// When something may change without an event.
@@ -374,7 +413,7 @@ impl TrackedService {
             _ => Progress::Applied,
         };
         for part in &self.changed {
-            match host.run_state(part) {
+            match self.part_state(part, host) {
                 RunState::Busy => return Progress::Busy,
                 RunState::Failed | RunState::Blocked => progress = Progress::Stuck,
                 RunState::Postponed if progress != Progress::Stuck => {
@@ -391,6 +430,22 @@ impl TrackedService {
             return Progress::Postponed;
         }
         progress
+    }
+
+    /// How far the wanted version of a changed part has got. The graph may lack that version of a
+    /// gathered part.
+    fn part_state(&self, part: &ResourceId, host: HostView<'_>) -> RunState {
+        let state = host.run_state(part);
+        if self.service.parts[part].has_old_template {
+            // Once it waits no more, the graph with its new template is about to come.
+            let waits = host.held.changes().contains(part) && state != RunState::Busy;
+            return if waits { RunState::Postponed } else { RunState::Busy };
+        }
+        let was_there = |running: &Definitions| running.parts.contains_key(&part.to_string());
+        if state == RunState::NotInGraph && self.record.running.as_ref().is_some_and(was_there) {
+            return RunState::Postponed;
+        }
+        state
     }
 
     /// With exports, only their checks decide.
@@ -418,11 +473,6 @@ impl TrackedService {
         self.record.has_worked && self.condition(host) != Condition::Unhealthy
     }
 
-    /// A service that the agent has adopted gets its exports only with its first restart.
-    pub(super) fn may_be_listed(&self) -> bool {
-        !self.exports.is_empty() && (self.is_published || self.record.running.is_some())
-    }
-
     pub(super) fn exports(&self) -> Vec<Address> {
         self.exports.iter().map(|(address, _)| address.clone()).collect()
     }
@@ -436,25 +486,10 @@ impl TrackedService {
         matches!(self.stage(), Some(TurnStage::Changing | TurnStage::Checking))
     }
 
-    /// Whether the service only fails a probe that may test its whole cluster. It may then be one
-    /// of the members that keep the quorum.
-    pub(super) fn is_bystander(&self, host: HostView<'_>) -> bool {
-        let has_failed = |turn: &Turn| turn.stage == TurnStage::Failed && !turn.may_be_intact;
-        !self.service.is_command
-            && self.exports.is_empty()
-            && self.condition(host) != Condition::Healthy
-            && !self.needs_fix(host)
-            && !self.record.turn.as_ref().is_some_and(has_failed)
-    }
-
-    /// Whether a failed turn holds the other hosts back.
+    /// Whether the last turn has failed, although the host was healthy before.
     pub(super) fn has_failed_turn(&self) -> bool {
         let turn = self.record.turn.as_ref();
         turn.is_some_and(|turn| turn.stage == TurnStage::Failed && turn.was_healthy)
-    }
-
-    pub(super) fn keeps_lock(&self) -> bool {
-        self.has_failed_turn() || self.stage().is_some_and(|stage| stage != TurnStage::Failed)
     }
 
     /// The probes that decide about the turn.
@@ -470,7 +505,7 @@ impl TrackedService {
         })
     }
 
-    /// Begins a turn. One that follows an unfinished turn keeps the lock as that one would have.
+    /// Begins a turn. One that follows an unfinished turn is judged as that one would have been.
     pub(super) fn begin_turn(&mut self, stage: TurnStage, has_change: bool, host: HostView<'_>) {
         // A change that is replaced before it has passed must not go further either.
         if has_change && self.record.probation.as_ref().is_some_and(|own| own.suspicion.is_some()) {
@@ -497,7 +532,7 @@ impl TrackedService {
             }
         }
 
-        // Maintenance may begin without the lock, and changes nothing that could break the service.
+        // Maintenance changes nothing that could break the service.
         let may_be_intact = stage == TurnStage::Away;
         let mut turn = Turn { excused, may_be_intact, ..Turn::new(stage, is_healthy) };
         // A probe of the whole cluster may only have failed for the host that was away before.
@@ -519,6 +554,7 @@ impl TrackedService {
             // These parts may now be in either version, so even the way back needs a turn.
             for part in &self.changed {
                 running.parts.insert(part.to_string(), String::new());
+                running.templates.remove(&part.to_string());
             }
         }
         self.record.turn = Some(turn);
@@ -595,7 +631,7 @@ impl TrackedService {
     ) -> Option<TurnEffect> {
         self.note_change(host);
         self.follow_runs(host);
-        self.follow_other_holders(host);
+        self.follow_outages(now, host);
         self.forget_old_failures(host);
         if self.record.owes_restart && !std::mem::replace(&mut self.is_restart_requested, true) {
             // A migration may be half done, and a restart may be what ends the agent each time.
@@ -812,25 +848,43 @@ impl TrackedService {
 
     /// `None` for a service without a lock.
     pub(super) fn standing(&self, host: HostView<'_>) -> Option<ServiceStanding> {
+        let is_present = !host.held.is_paused()
+            && !matches!(self.stage(), Some(TurnStage::Changing | TurnStage::Away));
+        let is_healthy = if self.service.is_command {
+            !host.held.is_paused()
+        } else {
+            is_present && self.is_healthy(host)
+        };
+        let runs = is_present && self.record.has_worked && !self.is_stopped(host);
         Some(ServiceStanding {
-            is_healthy: self.service.is_command || self.is_healthy(host),
-            keeps_lock: self.has_failed_turn(),
-            is_suspect: self.record.is_suspect(),
+            is_member: self.is_member(host),
+            is_healthy,
+            only_fails_probe: runs && !is_healthy && !self.is_broken(host),
             is_command: self.service.is_command,
             is_lost: self.service.stays_stopped,
             ..self.record.standing()?
         })
     }
 
+    /// Whether this is one of the service's hosts. A reinstalled host stays one.
+    fn is_member(&self, host: HostView<'_>) -> bool {
+        let peers = self.service.lock.as_ref().and_then(|lock| LockPeers::of(lock, host));
+        !self.service.stays_stopped
+            && (self.record.has_worked || peers.is_some_and(|peers| peers.include_this_host()))
+    }
+
     /// `None` for a service without a lock.
     pub(super) fn report(&self, host: HostView<'_>) -> Option<ServiceReport> {
         let lock = self.service.lock.clone()?;
         let mut report = ServiceReport {
-            is_held: host.has_lock(&lock),
             lock,
+            resource: secrets::hide(&self.id.to_string()).into_owned(),
+            min_up: self.service.min_up,
+            is_member: self.is_member(host),
+            is_down: self.is_down_by_itself(host),
+            reloads: self.service.parts.keys().any(|part| self.is_reloaded(part)),
             has_failed: self.has_failed_turn(),
             serves: self.is_healthy(host),
-            has_exports: !self.exports.is_empty(),
             probe_timeout_seconds: self.service.probe_timeout.as_secs(),
             ..ServiceReport::default()
         };

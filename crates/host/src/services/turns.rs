@@ -1,25 +1,19 @@
 //! Decides when a host may change a service. A *turn* is: take the locks, drain, change the files,
 //! restart, pass the probes, publish, release. A reload for a new site takes one without the drain.
 //!
-//! Three facts hold other hosts back. A running *turn* holds back all of them, for a bounded time.
-//! A host that is *out*, for maintenance or after a failed turn, holds back those that still work.
-//! A *stopped* change holds back only that change.
-//!
 //! 1. Exports and probes follow the record of a service, until a restart has replaced it.
 //! 2. A host takes its turn before it changes the service. Until then, the old files stay.
 //! 3. A turn takes all its locks at once, also that of a migration of the same change. It never
 //!    waits for another lock, a fix or a person.
-//! 4. A healthy host takes its turn only while no other host is out. With a `while` export, it also
-//!    needs another healthy host. Unhealthy hosts go first. But a probe may test a whole cluster,
-//!    so a host that only fails its probe waits for one that a turn may have broken.
+//! 4. A host goes down only while `min_up` others are up, unless it is down by itself. Unhealthy
+//!    hosts go first.
 //! 5. A change is stopped when it breaks a healthy host, in its turn or while another host still
 //!    lacks it. One that has not passed anywhere is tried on one unhealthy host at most.
-//! 6. Nothing blocks a fix. A host whose export is withdrawn, or that a change has broken, need not
-//!    wait for one that is out. A host that is cut off needs no turn, and rules 4 and 5 apply only
-//!    where the service has worked.
+//! 6. A restart for a repair or a collected value does not wait with a change. A host that is cut
+//!    off needs no turn, and rules 4 and 5 apply only where the service has worked.
 //!
 //! Rule 1 does not delay the removal of an export or of a recipient. Under rule 2, new resources
-//! that are ordered after a waiting service wait too. Drift and collected files are written at
+//! that are ordered after a waiting service wait too. Drift and collected values are written at
 //! once, and only their restart waits.
 //!
 //! A host releases the lock when its probes have passed `rise` times, not counting a probe that was
@@ -33,15 +27,18 @@ use super::RecordedProbes;
 use super::declared::{self, Service};
 use super::gate::{DrainReport, Gate, Subject};
 use super::locker::{Demand, LockWish};
+use super::peers::LockPeers;
 use super::record::{RecordedExport, SavedServices, ServiceRecord, ServiceRecords, TurnStage};
-use super::rules::{LockPeers, TurnPlan, TurnRules, TurnWait};
+use super::rules::{TurnPlan, TurnRules, TurnWait};
 use super::tracked::TrackedService;
 use super::view::HostView;
 use quorate_base::ident::{HostName, ResourceId};
 use quorate_exchange::exchange::Address;
+use quorate_exchange::exchange::collector::KeptTemplates;
 use quorate_exchange::gate::backends::Backends;
 use quorate_exchange::locks::{HostStanding, Names, ServiceStanding, Wait};
 use quorate_exchange::turns::TurnReport;
+use quorate_resources::engine::Engine;
 use quorate_resources::graph::Graph;
 
 /// How many other hosts a report names. Every waiting deploy reads all reports.
@@ -86,6 +83,7 @@ pub(super) struct TurnRestrictions {
     /// The services themselves, which must be able to start while their parts wait.
     pub(super) exempt: BTreeSet<ResourceId>,
     pub(super) probes: RecordedProbes,
+    pub(super) templates: KeptTemplates,
 }
 
 /// The turns of all services of one host.
@@ -149,6 +147,7 @@ impl Turns {
     pub(super) fn declare_graph(
         &mut self,
         graph: &Graph,
+        engine: &Engine,
         is_new_site: bool,
         me: &HostName,
     ) -> Vec<ResourceId> {
@@ -164,7 +163,11 @@ impl Turns {
         for (id, service) in services {
             let tracked = self.services.entry(id.clone()).or_insert_with(|| {
                 let record = take_record(&mut self.rest.services, &id, &service, &names, me);
-                TrackedService::new(id, record)
+                let is_new = record.is_none() && !service.is_command;
+                match is_new.then(|| declared::running_service(&id, engine, me)).flatten() {
+                    Some(running) => TrackedService::of_running(id, running),
+                    None => TrackedService::new(id, record.unwrap_or_default()),
+                }
             });
             tracked.declare(service, is_new_site, me);
         }
@@ -198,6 +201,7 @@ impl Turns {
         for tracked in self.services.values() {
             tracked.restore_exports(&mut backends, me);
             restrictions.probes.extend(tracked.recorded_probes());
+            restrictions.templates.extend(tracked.kept_templates());
             restrictions.guarded.extend(tracked.guarded());
             if !tracked.service.is_command {
                 restrictions.exempt.insert(tracked.id.clone());
@@ -303,11 +307,15 @@ impl Turns {
         self.follow_needs(now, gate, host);
         self.plan(now, gate, host);
 
-        // An operator's drain does not wait for the locks. It takes them as soon as it can, so that
-        // no other host restarts while this one is out.
-        let lock_wait = |subject: &Subject| {
-            let wait = self.waits.get(subject).filter(|_| *subject != Subject::Maintenance);
-            wait.map(ToString::to_string)
+        // A new agent must know its services before a maintenance that has waited can begin.
+        let is_away = |own: &ServiceRecord| own.turn.iter().any(|it| it.stage == TurnStage::Away);
+        let is_early = !self.has_graph
+            && self.rest.services.values().any(|own| own.lock.is_some() && !is_away(own));
+        let lock_wait = |subject: &Subject| match self.waits.get(subject) {
+            Some(wait) if *subject == Subject::Maintenance => Some(wait.with_advice(host.name)),
+            Some(wait) => Some(wait.to_string()),
+            None if is_early && *subject == Subject::Maintenance => Some(Wait::Asking.to_string()),
+            None => None,
         };
         let reports = gate.step(now, host.around, lock_wait);
         let mut effects: Vec<TurnEffect> = reports.into_iter().map(TurnEffect::Drained).collect();
@@ -346,7 +354,7 @@ impl Turns {
     }
 
     fn open_turns(&mut self, now: Duration, gate: &Gate, host: HostView<'_>) -> Vec<TurnEffect> {
-        let rules = self.rules(now, gate, host);
+        let rules = self.rules(now, host);
         let mut opening = Vec::new();
         for tracked in self.wanting() {
             let TurnPlan { members, has_change, obstacle } = rules.plan(tracked);
@@ -371,7 +379,7 @@ impl Turns {
                 }
             }
         }
-        if !gate.has_interruptions() {
+        if gate.is_host_away() || !gate.has_interruptions() {
             self.overrides.clear();
         }
         effects
@@ -381,16 +389,20 @@ impl Turns {
         self.services.values().filter(|tracked| tracked.wants_since.is_some())
     }
 
-    fn rules<'a>(&'a self, now: Duration, gate: &'a Gate, host: HostView<'a>) -> TurnRules<'a> {
-        TurnRules { wanting: self.wanting().collect(), overrides: &self.overrides, now, gate, host }
+    fn rules<'a>(&'a self, now: Duration, host: HostView<'a>) -> TurnRules<'a> {
+        TurnRules { wanting: self.wanting().collect(), overrides: &self.overrides, now, host }
     }
 
     /// Decides which locks the host wants and keeps, and why each interruption waits.
     fn plan(&mut self, now: Duration, gate: &Gate, host: HostView<'_>) {
-        let mut demand = Demand { offline: host.offline_holders(), ..Demand::default() };
+        let mut demand = Demand {
+            offline: host.offline_holders(),
+            online_since: host.around.online_since(host.name),
+            ..Demand::default()
+        };
         let mut waits = BTreeMap::new();
         let mut blocked = Names::new();
-        for (subject, wish, obstacle) in self.wishes(&self.rules(now, gate, host)) {
+        for (subject, wish, obstacle) in self.wishes(&self.rules(now, host), gate) {
             if wish.locks.is_empty() || !host.needs_locks() {
                 continue;
             }
@@ -415,7 +427,7 @@ impl Turns {
         }
         self.waits = waits;
 
-        self.keep_locks(&mut demand, host);
+        demand.keeps = self.kept_locks(gate);
         if self.has_graph && !host.around.is_decommissioned(host.name) {
             demand.standing = Some(self.standing(&blocked, host));
         }
@@ -427,68 +439,65 @@ impl Turns {
     }
 
     /// The locks that each interruption needs, and the rule that keeps it from queueing for them.
-    fn wishes(&self, rules: &TurnRules<'_>) -> Vec<(Subject, LockWish, Option<TurnWait>)> {
+    fn wishes<'a>(
+        &'a self,
+        rules: &TurnRules<'a>,
+        gate: &Gate,
+    ) -> Vec<(Subject, LockWish, Option<TurnWait>)> {
         let mut wishes = Vec::new();
         for tracked in self.wanting() {
             let plan = rules.plan(tracked);
             wishes.push((tracked.subject(), plan.wish(rules.host), plan.obstacle));
         }
 
-        let gate = rules.gate;
-        if !gate.has_asked(&Subject::Reboot) && !gate.has_asked(&Subject::Maintenance) {
-            return wishes;
-        }
-        // Other hosts may have to restart their proxies for a drain, so those locks come later.
-        let mut drained = Vec::from_iter(self.services.values());
-        drained.retain(|own| !own.exports().is_empty());
-        if gate.is_open(&Subject::Reboot) {
-            wishes.push((Subject::Reboot, absence(self.services.values()), None));
-        } else if gate.has_asked(&Subject::Reboot) {
-            let obstacle = self.services.values().find_map(|own| rules.last_backend(own));
-            wishes.push((Subject::Reboot, absence(drained.iter().copied()), obstacle));
-        }
-        if gate.has_asked(&Subject::Maintenance) {
-            if drained.iter().all(|own| own.service.lock.is_none()) {
-                drained = self.services.values().collect();
+        for subject in [Subject::Reboot, Subject::Maintenance] {
+            if !gate.has_asked(&subject) {
+                continue;
             }
-            // A release by an operator lasts until the maintenance ends.
-            drained.retain(|own| own.record.turn.as_ref().is_none_or(|turn| !turn.is_forgiven));
-            wishes.push((Subject::Maintenance, absence(drained), None));
+            let mut present = Vec::from_iter(self.services.values());
+            present.retain(|own| own.stage() != Some(TurnStage::Away));
+            let obstacle = present.iter().find_map(|own| rules.min_up(own));
+
+            // A reboot is a turn. Maintenance needs the locks only to go down in good order.
+            let mut locking = present;
+            if subject == Subject::Reboot {
+                locking = self.services.values().collect();
+            }
+            // Other hosts may have to restart their proxies for a drain, so those locks come later.
+            let drains =
+                |own: &&TrackedService| own.service.lock.is_some() && !own.exports().is_empty();
+            if !gate.is_open(&subject) && locking.iter().any(drains) {
+                locking.retain(drains);
+            }
+            let locks = locking.iter().filter_map(|own| own.service.lock.clone()).collect();
+            wishes.push((subject, LockWish { locks, ..LockWish::default() }, obstacle));
         }
         wishes
     }
 
     /// Rule 3: only a turn that ends by itself keeps all other hosts waiting.
-    fn keep_locks(&self, demand: &mut Demand, host: HostView<'_>) {
-        demand.keeps = self.inherited.clone().unwrap_or_default();
-        for tracked in self.services.values().filter(|tracked| tracked.keeps_lock()) {
-            let Some(lock) = tracked.service.lock.clone() else { continue };
-            let wait = self.waits.iter().find(|(subject, _)| tracked.depends_on(subject));
-            let awaits_others = wait.is_some_and(|(_, wait)| wait.depends_on_other_hosts());
-            if awaits_others && tracked.is_healthy(host) {
-                // Those hosts may need the lock to recover. A failed change stays stopped.
-                continue;
+    fn kept_locks(&self, gate: &Gate) -> Names {
+        let mut locks = self.inherited.clone().unwrap_or_default();
+        for tracked in self.services.values() {
+            let is_returning =
+                tracked.stage() == Some(TurnStage::Away) && !gate.has_asked(&Subject::Maintenance);
+            let waits = self.waits.keys().any(|subject| tracked.depends_on(subject));
+            if (tracked.is_in_turn() || is_returning) && !waits {
+                locks.extend(tracked.service.lock.clone());
             }
-
-            if tracked.is_in_turn() && wait.is_none() {
-                demand.keeps.insert(lock);
-                continue;
-            }
-            // A host that has failed after its turn takes the lock back.
-            let is_broken = tracked.has_failed_turn() && tracked.needs_fix(host);
-            if is_broken && host.needs_locks() && !demand.needs(&lock) {
-                let locks = Names::from([lock.clone()]);
-                demand.wanted.push(LockWish { locks, is_fix: true, ..LockWish::default() });
-            }
-            demand.out.insert(lock);
         }
+        locks
     }
 
     fn standing(&self, blocked: &Names, host: HostView<'_>) -> HostStanding {
         let mut all = Vec::from_iter(self.services.values().filter_map(|own| own.standing(host)));
         all.extend(self.rest.services.values().filter_map(|record| {
             let standing = record.standing()?;
-            Some(ServiceStanding { is_lost: !record.has_worked, ..standing })
+            Some(ServiceStanding {
+                is_member: record.has_worked,
+                is_lost: !record.has_worked,
+                ..standing
+            })
         }));
         for (lock, failures) in self.rest.failures.clone() {
             all.push(ServiceStanding { lock, failures, is_lost: true, ..Default::default() });
@@ -528,11 +537,6 @@ impl Turns {
         self.wanting().map(|tracked| &tracked.id)
     }
 
-    /// Whether the host must follow which hosts are online.
-    pub(super) fn competes(&self) -> bool {
-        !self.waits.is_empty() || !self.demand.wanted.is_empty()
-    }
-
     pub(super) fn wait_of(&self, subject: &Subject) -> Option<&TurnWait> {
         self.waits.get(subject)
     }
@@ -543,31 +547,29 @@ impl Turns {
         services.find(|own| own.stage() == Some(TurnStage::Checking)).map(|own| &own.id)
     }
 
-    /// A service for which the host keeps a lock, and whether its turn has failed.
-    pub(super) fn lock_keeper(&self) -> Option<(&ResourceId, bool)> {
-        let keepers =
-            self.services.values().filter(|own| own.keeps_lock() && own.service.lock.is_some());
-        keepers
-            .map(|own| (&own.id, own.has_failed_turn()))
-            .max_by_key(|(_, has_failed)| *has_failed)
+    /// A service for whose turn the host keeps a lock.
+    pub(super) fn lock_keeper(&self) -> Option<&ResourceId> {
+        let mut services = self.services.values();
+        services.find(|own| own.is_in_turn() && own.service.lock.is_some()).map(|own| &own.id)
     }
 
     /// `None` on a host without locks.
     pub(super) fn report(&self, host: HostView<'_>) -> Option<TurnReport> {
-        let locker = host.locker?;
+        host.locker?;
         let mut report = TurnReport { finished: self.finished, ..TurnReport::default() };
-        report.services.extend(self.services.values().filter_map(|own| own.report(host)));
+        for tracked in self.services.values() {
+            let Some(mut service) = tracked.report(host) else { continue };
+            let wait = self.waits.get(&tracked.subject());
+            service.awaits_min_up = matches!(wait, Some(TurnWait::MinUp { .. }));
+            report.services.push(service);
+        }
 
         for wait in self.wanting().filter_map(|tracked| self.waits.get(&tracked.subject())) {
             let helpers = match wait {
-                TurnWait::LastBackend { others, .. } => others.as_slice(),
+                TurnWait::MinUp { down, .. } => down.as_slice(),
                 TurnWait::Stopped { host, .. } => {
                     report.stopped_by = Some(host.to_string());
                     std::slice::from_ref(host)
-                }
-                TurnWait::BrokenHostFirst(host) => std::slice::from_ref(host),
-                TurnWait::Lock(Wait::Held { holder, .. }) if locker.has_failed(holder) => {
-                    std::slice::from_ref(holder)
                 }
                 TurnWait::Lock(Wait::Held { .. } | Wait::Behind { .. })
                 | TurnWait::Unproven(_)
@@ -581,12 +583,6 @@ impl Turns {
     }
 }
 
-/// The locks that a host needs to take these services out.
-fn absence<'a>(services: impl IntoIterator<Item = &'a TrackedService>) -> LockWish {
-    let locks = services.into_iter().filter_map(|tracked| tracked.service.lock.clone()).collect();
-    LockWish { locks, ..LockWish::default() }
-}
-
 /// The record of a service. The name of a command is often its text, so a new service also takes
 /// the record of one that has left the graph, and had its lock or one of its exports.
 fn take_record(
@@ -595,9 +591,9 @@ fn take_record(
     service: &Service,
     declared: &BTreeSet<String>,
     me: &HostName,
-) -> ServiceRecord {
+) -> Option<ServiceRecord> {
     if let Some(record) = records.remove(&id.to_string()) {
-        return record;
+        return Some(record);
     }
     let is_declared = |old: &RecordedExport| {
         service.definitions.exports.iter().any(|new| new.address(me) == old.address(me))
@@ -608,5 +604,5 @@ fn take_record(
         let is_alike = old.has_worked != service.is_command;
         !declared.contains(name) && is_alike && (has_same_lock || exports.any(is_declared))
     };
-    records.extract_if(.., is_predecessor).next().map(|(_, record)| record).unwrap_or_default()
+    records.extract_if(.., is_predecessor).next().map(|(_, record)| record)
 }

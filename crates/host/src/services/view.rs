@@ -47,6 +47,8 @@ pub trait HostSurroundings {
     fn is_refused(&self, export: &Address, engine: &Engine) -> bool;
     /// `None` while that is unknown.
     fn is_online(&self, host: &HostName) -> Option<bool>;
+    /// The revision of the store at which a host has come online, or 0.
+    fn online_since(&self, host: &HostName) -> i64;
     fn is_decommissioned(&self, host: &HostName) -> bool;
 }
 
@@ -88,16 +90,9 @@ impl HostView<'_> {
         others.filter(|name| *name != self.name).filter(is_offline).cloned().collect()
     }
 
-    /// Whether the store lists this host as a holder, for a turn or because it is out.
+    /// Whether the store lists this host as a holder.
     pub(super) fn has_lock(&self, lock: &str) -> bool {
         self.locker.and_then(Locker::stored).is_some_and(|claim| claim.locks.contains(lock))
-    }
-
-    /// Whether another host holds this lock for a turn that will end by itself.
-    pub(super) fn runs_turn(&self, other: &HostName, lock: &str) -> bool {
-        let Some(table) = self.locker.and_then(Locker::table) else { return false };
-        table.held.get(other).is_some_and(|claim| claim.locks.contains(lock))
-            && !table.is_out(other, lock, &self.offline_holders())
     }
 
     /// A decommissioned host gets no requests, and may not write to the store.

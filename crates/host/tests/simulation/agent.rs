@@ -11,6 +11,7 @@ use quorate_base::spec::{Fields, Value};
 use quorate_base::store::follow::FollowEvent;
 use quorate_base::store::{Batch, LeaseId, StoreError};
 use quorate_exchange::exchange::Address;
+use quorate_exchange::exchange::collector::KeptTemplates;
 use quorate_exchange::exchange::convergence::{ConvergenceRecord, DeployStatus};
 use quorate_exchange::locks;
 use quorate_host::services::{
@@ -68,7 +69,7 @@ struct Knowledge {
     monitors: BTreeMap<ResourceId, Monitor>,
     is_published: bool,
     /// `None` while the store does not answer.
-    online: Option<BTreeSet<HostName>>,
+    online: Option<BTreeMap<HostName, i64>>,
     removed: BTreeSet<HostName>,
 }
 
@@ -98,7 +99,11 @@ impl HostSurroundings for Knowledge {
     }
 
     fn is_online(&self, host: &HostName) -> Option<bool> {
-        self.online.as_ref().map(|online| online.contains(host))
+        self.online.as_ref().map(|online| online.contains_key(host))
+    }
+
+    fn online_since(&self, host: &HostName) -> i64 {
+        self.online.as_ref().and_then(|online| online.get(host).copied()).unwrap_or_default()
     }
 
     fn is_decommissioned(&self, host: &HostName) -> bool {
@@ -127,6 +132,9 @@ pub(super) struct Agent {
     /// The deploy and the address of the database in the running graph.
     loaded: Option<(HostDeploy, usize)>,
     database: usize,
+    templates: KeptTemplates,
+    /// Whether this agent has put its claim into the store.
+    has_claim: bool,
     /// The news of the store that are on their way. `None` without a watch.
     inbox: Option<Vec<Batch>>,
     request: Option<LockRequest>,
@@ -173,6 +181,8 @@ impl Agent {
             runs: Vec::new(),
             loaded: None,
             database: machine.database,
+            templates: KeptTemplates::new(),
+            has_claim: false,
             inbox: None,
             request: None,
             is_pausing_requests: false,
@@ -257,7 +267,8 @@ impl Agent {
     }
 
     fn read_store(&mut self, cluster: &Cluster) {
-        let online = (!cluster.is_stalled).then(|| cluster.claims.keys().cloned().collect());
+        let claims = cluster.claims.iter().map(|(name, claim)| (name.clone(), claim.revision));
+        let online = (!cluster.is_stalled).then(|| claims.collect());
         self.has_news |= online != self.known.online;
         let mut events = Vec::new();
         if cluster.is_stalled {
@@ -297,9 +308,15 @@ impl Agent {
         }
         self.loaded = Some((deploy.clone(), self.database));
         self.known.deploy = Some(deploy.id);
+        self.run_graph(round, is_new_site);
+    }
 
+    fn run_graph(&mut self, round: &mut Round<'_>, is_new_site: bool) {
+        let machine = &mut *round.machine;
+        let Some((deploy, database)) = &self.loaded else { return };
+        let shape = round.cluster.shape;
         let program =
-            site::compile(round.cluster.shape, &deploy.release, &machine.name, self.database);
+            site::compile(shape, &deploy.release, &machine.name, *database, &self.templates);
         if program.graph.vertices.is_empty() {
             // The undos stop the services, and take their files away.
             machine.processes.clear();
@@ -313,7 +330,7 @@ impl Agent {
             graph.keep(old);
         }
         self.services.declare_exports(program.backends.clone(), program.other_exports.clone());
-        self.services.declare_graph(&graph, is_new_site);
+        self.services.declare_graph(&graph, &self.engine, is_new_site);
         self.services.held.take_graph(&graph);
         self.feed(Event::Graph(Arc::new(graph)));
         self.update_monitors();
@@ -460,15 +477,21 @@ impl Agent {
                 if round.cluster.is_at_risk && round.dice.one_in(150) {
                     return Err(Crash);
                 }
-                self.carry_out(effect, round.machine);
+                self.carry_out(effect, round);
             }
         }
         panic!("the effects of {} do not end", round.machine.name);
     }
 
-    fn carry_out(&mut self, effect: ServiceEffect, machine: &mut Machine) {
+    fn carry_out(&mut self, effect: ServiceEffect, round: &mut Round<'_>) {
         match effect {
-            ServiceEffect::Save(records) => machine.state.services = records.unwrap_or_default(),
+            ServiceEffect::Save(records) => {
+                round.machine.state.services = records.unwrap_or_default()
+            }
+            ServiceEffect::KeepTemplates(templates) => {
+                self.templates = templates;
+                self.run_graph(round, false);
+            }
             ServiceEffect::Monitor => self.update_monitors(),
             ServiceEffect::StartOver(check) => {
                 self.known
@@ -488,15 +511,16 @@ impl Agent {
     fn write_store(&mut self, round: &mut Round<'_>) {
         let Round { machine, cluster, deeds, .. } = round;
         let name = &machine.name;
-        cluster.claims.insert(name.clone(), cluster.now);
+        cluster.renew_claim(name, !std::mem::replace(&mut self.has_claim, true));
+        let lock = cluster.shape.lock("app");
         if let Some(request) = self.request.take() {
             let txn = request.txn(request.needs_lease().then_some(LeaseId(1)));
-            let had_lock = cluster.locks_of(name).contains("app");
+            let had_lock = cluster.locks_of(name).contains(lock);
             self.services.take_lock_event(LockEvent::Answered(Ok(cluster.store.txn(txn))));
             self.is_pausing_requests = true;
             self.has_news = true;
             self.has_failed_run &= had_lock;
-            if had_lock && !cluster.locks_of(name).contains("app") {
+            if had_lock && !cluster.locks_of(name).contains(lock) {
                 deeds.push(Deed::ReleasesLock);
             }
         }
@@ -579,6 +603,12 @@ impl Agent {
         self.known.health(&probe) == CheckHealth::Confirmed && !self.has_failed_run
     }
 
+    /// Whether `app` passes its probe outside a turn.
+    pub(super) fn has_proved_restart(&self) -> bool {
+        self.known.health(&ResourceId::new("probe", "app")) == CheckHealth::Confirmed
+            && !self.services.holds_lock()
+    }
+
     /// Whether the probe of `app` asks another port than that of its process.
     pub(super) fn probes_wrong_port(&self, machine: &Machine) -> bool {
         let monitor = self.known.monitors.get(&ResourceId::new("probe", "app"));
@@ -593,9 +623,9 @@ impl Agent {
 
     /// What `quorate status` says about the waits of the services.
     pub(super) fn reasons(&self) -> Vec<WaitReason> {
-        let mut all = self.services.turn_reasons(Duration::ZERO, &self.known);
+        let mut all = self.services.turn_reasons(Duration::ZERO);
         for (id, _) in self.engine.wait_reasons() {
-            all.extend(self.services.wait_reason(&Subject::Resource(id.clone()), &self.known));
+            all.extend(self.services.wait_reason(&Subject::Resource(id.clone())));
         }
         all.extend(self.services.held_locks_reason(Duration::ZERO));
         all
@@ -606,20 +636,33 @@ impl Agent {
     }
 }
 
-fn write_file(run: &Run, round: &mut Round<'_>) -> Result<Outcome, String> {
+/// The file has the number of its template, and the address of the database.
+fn write_gathered_file(run: &Run, round: &mut Round<'_>) -> Result<Outcome, String> {
     let machine = &mut *round.machine;
-    let Some(version) = run.version else {
-        let database =
-            str_field(&run.resource.fields, "content").and_then(|text| text.parse().ok());
-        let database = database.expect("the collected file names a database");
-        if machine.database == database {
-            return Ok(Outcome::Unchanged);
-        } else if !run.may_change {
-            return Ok(Outcome::WouldChange("written".into()));
+    let content = str_field(&run.resource.fields, "content").expect("the file has a content");
+    let numbers = Vec::from_iter(content.split(' ').map(|it| it.parse().expect("a number")));
+    let database: usize = numbers[1];
+    let conf =
+        round.cluster.confs.get(&numbers[0]).filter(|it| machine.files.get("conf") != Some(*it));
+    if machine.database == database && conf.is_none() {
+        return Ok(Outcome::Unchanged);
+    } else if !run.may_change {
+        return Ok(Outcome::WouldChange("written".into()));
+    }
+    if let Some(&version) = conf {
+        if version.quality == Quality::Rejected {
+            return Err("`validate` rejects it".to_owned());
         }
-        machine.database = database;
-        return Ok(Outcome::Changed("written".to_owned()));
-    };
+        machine.files.insert("conf", version);
+        round.deeds.push(Deed::Writes { file: "conf", version });
+    }
+    machine.database = database;
+    Ok(Outcome::Changed("written".to_owned()))
+}
+
+fn write_file(run: &Run, round: &mut Round<'_>) -> Result<Outcome, String> {
+    let Some(version) = run.version else { return write_gathered_file(run, round) };
+    let machine = &mut *round.machine;
 
     let name = ["unit", "conf", "env"].into_iter().find(|name| *name == run.resource.id.name());
     let name = name.expect("the site has three files");

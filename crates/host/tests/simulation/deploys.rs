@@ -123,6 +123,7 @@ impl Deployer {
 
     pub(super) fn deploy(&mut self, release: Release, dice: &mut Dice, cluster: &mut Cluster) {
         cluster.note(format_args!("-- deploy {release:?}"));
+        cluster.confs.insert(release.files["conf"].number, release.files["conf"]);
         let request =
             DeployRequest { again: true, ..DeployRequest::new(self.record_of(release, 0)) };
         self.begin(RolloutGoal::Deploy(Box::new(request)), dice, cluster);

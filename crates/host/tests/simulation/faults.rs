@@ -3,6 +3,7 @@
 use quorate_base::ident::HostName;
 use quorate_base::store::{Op, Txn};
 use quorate_exchange::locks::waiting_key;
+use quorate_host::services::Subject;
 
 use super::agent::Agent;
 use super::machine::StateDirectory;
@@ -67,7 +68,13 @@ impl Shop {
                 agent.iter_mut().for_each(Agent::notice_drift);
                 "a file drifts"
             }
-            // Nothing tells an agent that a member of its service has failed by itself.
+            11..13 => {
+                *agent = None;
+                machine.is_powered = false;
+                machine.processes.clear();
+                "it loses power"
+            }
+            // A probe of the whole cluster cannot tell which member has failed by itself.
             _ if cluster.shape.is_clustered => return None,
             7 => {
                 cluster.is_database_down = true;
@@ -76,12 +83,6 @@ impl Shop {
             8..11 => {
                 cluster.database = cluster.database % 2 + 1;
                 "the database fails over"
-            }
-            11..13 => {
-                *agent = None;
-                machine.is_powered = false;
-                machine.processes.clear();
-                "it loses power"
             }
             13..15 => {
                 machine.processes.get_mut("app")?.is_hung = true;
@@ -101,7 +102,9 @@ impl Shop {
     /// The operator prefers a host on which something has failed.
     fn intervene(&mut self, any: usize) {
         let is_troubled = |host: &Host| {
-            !host.machine.is_removed && !self.cluster.locks_of(&host.machine.name).is_empty()
+            let Host { machine, .. } = host;
+            let has_lock = !self.cluster.locks_of(&machine.name).is_empty();
+            !machine.is_removed && (has_lock || !machine.works("app", &self.cluster))
         };
         let at =
             self.hosts.iter().position(is_troubled).filter(|_| self.dice.one_in(2)).unwrap_or(any);
@@ -241,19 +244,20 @@ impl Shop {
             return;
         }
         let now = cluster.now;
-        for (name, _) in cluster.claims.extract_if(.., |_, heard| *heard + CLAIM_LEASE < now) {
+        for (name, _) in
+            cluster.claims.extract_if(.., |_, claim| claim.heard_at + CLAIM_LEASE < now)
+        {
             let then = vec![Op::Delete { key: waiting_key(&name) }];
             cluster.store.txn(Txn { when: Vec::new(), then });
             cluster.exports.remove(&name);
         }
 
-        // A careful operator stops a member for its maintenance only once the host has the lock.
-        for Host { machine, .. } in self.hosts.iter_mut().filter(|_| cluster.shape.is_clustered) {
-            if machine.pause != Some(true) {
-                continue;
-            }
-            let held = cluster.table().held;
-            if held.keys().eq([&machine.name]) && held[&machine.name].running().is_empty() {
+        // A careful operator stops a member only once `pause --drain` has returned.
+        for Host { machine, agent } in self.hosts.iter_mut().filter(|_| cluster.shape.is_clustered)
+        {
+            let state =
+                agent.as_ref().and_then(|own| own.services.drain_state(&Subject::Maintenance));
+            if machine.pause == Some(true) && state.is_some_and(|state| !state.is_waiting()) {
                 machine.processes.clear();
             }
         }

@@ -79,6 +79,8 @@ pub(super) struct Judge {
     restarted: BTreeSet<HostName>,
     /// The hosts that have restarted `app` since all of them last worked with the same files.
     suspects: BTreeSet<HostName>,
+    /// The hosts whose probe has not passed since they have restarted `app`.
+    unproven: BTreeSet<HostName>,
     /// Whether a member has failed late in that time.
     has_late_failure: bool,
     /// Whether an operator has released a host, or restored the store, in that time.
@@ -138,7 +140,14 @@ impl Judge {
             self.down.count(name, !works, cluster);
             self.has_late_failure |= machine.has_failed_late(cluster);
             if cluster.shape.is_clustered {
-                self.holding.count(name, cluster.locks_of(name).contains("app"), cluster);
+                self.holding.count(
+                    name,
+                    cluster.locks_of(name).contains(cluster.shape.lock("app")),
+                    cluster,
+                );
+            }
+            if agent.as_ref().is_some_and(|agent| agent.has_proved_restart()) {
+                self.unproven.remove(name);
             }
             let is_active = agent.is_some() && machine.pause.is_none();
             self.attended.count(name, is_active, cluster);
@@ -170,7 +179,7 @@ impl Judge {
                 && app.is_some_and(|app| app.database != cluster.database)
                 && agent.as_ref().is_some_and(|agent| !agent.is_blocked());
             let runs_turn = |(holder, claim): (&HostName, &Claim)| {
-                holder != name && !claim.running().is_empty() && cluster.claims.contains_key(holder)
+                holder != name && !claim.locks.is_empty() && cluster.claims.contains_key(holder)
             };
             let is_queued = is_curable && table.held.iter().any(runs_turn);
             if !is_queued && self.uncured.count(name, is_curable, cluster) > CURE_LIMIT {
@@ -244,12 +253,14 @@ impl Judge {
         let name = &machine.name;
         let others = || all.iter().map(|host| &host.machine).filter(|other| other.name != *name);
         let is_excused = machine.is_new || machine.is_released;
-        let has_lock = |lock: &str| is_excused || machine.locks.contains(lock);
-        let is_alone = others().all(|other| other.is_removed || other.is_new);
-        let has_cover = is_excused
-            || is_alone
-            || cluster.shape.is_clustered
-            || others().any(|other| self.absent.of(&other.name) <= NEWS_DELAY);
+        let has_lock = |service| is_excused || machine.locks.contains(cluster.shape.lock(service));
+        // The judge counts by itself. A host that is reinstalled or regrouped may count or not.
+        let is_enough = |is_up: &dyn Fn(&Machine) -> bool| {
+            let members = others().filter(|other| !other.is_removed && !other.is_new).count() + 1;
+            let up = others().filter(|other| !other.is_removed && is_up(other)).count();
+            up >= (members / 2 + 1).min(members - 1)
+        };
+        let has_cover = is_excused || is_enough(&|other| self.absent.of(&other.name) <= NEWS_DELAY);
         // The agent has had the time to see that its service works.
         let is_seen_to_work =
             |own: &Machine| self.working.of(&own.name) > 3 && own.works("app", cluster);
@@ -257,7 +268,7 @@ impl Judge {
             && (!cluster.shape.is_clustered || others().all(is_seen_to_work));
 
         let violation = match deed {
-            Deed::Unlists if is_healthy && !has_cover => "unlists the last backend",
+            Deed::Unlists if is_healthy && !has_cover => "takes its service below `min_up`",
             Deed::Writes { version, .. } if !self.written.insert((name.clone(), version)) => {
                 return Ok(());
             }
@@ -286,6 +297,7 @@ impl Judge {
                 self.restarts += 1;
                 self.restarted.insert(name.clone());
                 let is_suspect = !self.suspects.insert(name.clone());
+                let is_unproven = !self.unproven.insert(name.clone());
                 let was_healthy = has_worked && self.working.of(name) > 3 && !is_excused;
                 let gate = agent.as_ref().map(|agent| agent.services.gate());
                 let mut owed = machine.state.owed_refreshes.iter();
@@ -304,10 +316,23 @@ impl Judge {
                                 || self.is_overridden
                                 || self.is_unseen_failure(&other.name, name))
                     };
-                    let is_down =
-                        |other: &&Machine| !other.works("app", cluster) && !other.is_released;
-                    let down = Vec::from_iter(others().filter(is_down));
-                    if down.len() != 1 || is_hidden(down[0]) {
+                    let is_up = |other: &Machine| {
+                        let is_just_dead =
+                            !other.is_powered && self.down.of(&other.name) <= NEWS_DELAY;
+                        // The table's second row: it has booted, and no change has broken it.
+                        let is_starting = other
+                            .processes
+                            .get("app")
+                            .is_some_and(|app| cluster.now < app.ready_at)
+                            && !self.unproven.contains(&other.name);
+                        other.works("app", cluster)
+                            || is_starting
+                            || other.is_released
+                            || is_just_dead
+                            || is_hidden(other)
+                    };
+                    // The table's last row: the probe has not passed since this member's last turn.
+                    if is_enough(&is_up) || is_unproven {
                         return Ok(());
                     }
                     "takes the quorum from its service"
@@ -373,17 +398,14 @@ impl Judge {
     /// Without faults, a good release needs a person only where the design says so.
     pub(super) fn may_need_advice(&self, hosts: &[Host], cluster: &Cluster) -> Result<(), String> {
         let waits = waits(hosts);
-        // A restore can bring back the lock of a removed host.
-        let has_ghost = cluster.removed.iter().any(|name| !cluster.locks_of(name).is_empty());
         // A release that was replaced in the middle of a turn is stopped. If another host is broken
         // meanwhile, that one may not take it, and the first may not restart to prove it.
         let table = cluster.table();
         let services = || table.standings.values().flat_map(|own| &own.services);
         let is_stopped_beside_a_broken_host = services()
-            .any(|own| own.keeps_lock && own.is_blocked)
+            .any(|own| !own.is_healthy && own.is_blocked)
             && services().any(|own| own.is_healthy && own.stops().next().is_some());
         let is_foreseen = cluster.shape.is_clustered
-            || has_ghost
             || is_stopped_beside_a_broken_host
             || waits.contains("`quorate retry`");
         if is_foreseen { Ok(()) } else { Err(format!("a good release needs an operator: {waits}")) }
@@ -395,7 +417,7 @@ fn holds_and_waits(table: &Table, host: &HostName) -> bool {
     let (Some(held), Some(place)) = (table.held.get(host), table.waiting.get(host)) else {
         return false;
     };
-    !held.running().is_disjoint(&place.locks)
+    !held.locks.is_disjoint(&place.locks)
 }
 
 fn waits_in_circle(table: &Table, host: &HostName) -> bool {
@@ -403,7 +425,7 @@ fn waits_in_circle(table: &Table, host: &HostName) -> bool {
     let mut next = host.clone();
     for _ in 0..table.waiting.len() {
         let Some(place) = table.waiting.get(&next) else { return false };
-        let wait = table.holder(&next, &place.locks, place.is_fix.then_some(&nobody));
+        let wait = table.holder(&next, &place.locks, &nobody);
         let Some(Wait::Held { holder, .. }) = wait else { return false };
         if holder == *host {
             return true;

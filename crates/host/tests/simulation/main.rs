@@ -21,6 +21,7 @@ use std::time::Duration;
 
 use dice::Dice;
 use quorate_base::ident::HostName;
+use quorate_base::store::Txn;
 use quorate_exchange::locks::{self, Claim, Names, Table};
 
 use self::agent::{Agent, Round};
@@ -28,7 +29,7 @@ use self::balancer::Balancer;
 use self::deploys::Deployer;
 use self::judge::Judge;
 use self::machine::Machine;
-use self::site::{Release, Shape};
+use self::site::{Release, Shape, Version};
 use self::store::Store;
 
 const SEEDS: u64 = 30;
@@ -52,13 +53,28 @@ struct Cluster {
     is_database_down: bool,
     /// The exports in the store, each with the port that it names.
     exports: BTreeMap<HostName, usize>,
-    /// The hosts that the store takes for online, each with the time when it last heard of them.
-    claims: BTreeMap<HostName, u64>,
+    /// The hosts that the store takes for online.
+    claims: BTreeMap<HostName, OnlineClaim>,
+    /// The deployed versions of `conf` by their numbers, which is all that a template has.
+    confs: BTreeMap<usize, Version>,
     removed: BTreeSet<HostName>,
     trace: Option<String>,
 }
 
+struct OnlineClaim {
+    revision: i64,
+    heard_at: u64,
+}
+
 impl Cluster {
+    fn renew_claim(&mut self, host: &HostName, is_new_agent: bool) {
+        let revision = match self.claims.get(host) {
+            Some(claim) if !is_new_agent => claim.revision,
+            _ => self.store.txn(Txn { when: Vec::new(), then: Vec::new() }).revision,
+        };
+        self.claims.insert(host.clone(), OnlineClaim { revision, heard_at: self.now });
+    }
+
     fn time(&self) -> Duration {
         Duration::from_secs(self.now)
     }
@@ -76,7 +92,7 @@ impl Cluster {
     fn has_passed(&self, host: &HostName) -> bool {
         let table = self.table();
         let mut services = table.standings.get(host).into_iter().flat_map(|own| &own.services);
-        services.any(|own| own.lock == "app" && own.passed.is_some())
+        services.any(|own| own.lock == self.shape.lock("app") && own.passed.is_some())
     }
 
     fn note(&mut self, text: std::fmt::Arguments<'_>) {
@@ -106,7 +122,7 @@ impl Shop {
     fn new(seed: u64, trace: Option<String>) -> Shop {
         let mut dice = Dice::new(seed);
         let shape = Shape::new(&mut dice);
-        let count = if shape.is_clustered { 3 } else { 2 + dice.index(3) };
+        let count = if shape.is_clustered { [3, 3, 5][dice.index(3)] } else { 2 + dice.index(3) };
         Shop::with_hosts(dice, shape, count, trace)
     }
 
@@ -121,6 +137,7 @@ impl Shop {
             is_database_down: false,
             exports: BTreeMap::new(),
             claims: BTreeMap::new(),
+            confs: BTreeMap::from([(Version::FIRST.number, Version::FIRST)]),
             removed: BTreeSet::new(),
             trace,
         };

@@ -62,17 +62,51 @@ impl Shop {
 }
 
 #[test]
-fn last_healthy_backend_waits_for_another() {
-    let mut shop = Shop::settled(Shape::default());
-    for host in &mut shop.hosts[1..] {
-        host.agent = None;
-        host.machine.processes.clear();
-    }
-    shop.pass(20);
+fn dead_host_holds_back_the_rest_of_a_majority() {
+    for is_clustered in [false, true] {
+        let mut shop = Shop::settled(Shape { is_clustered, ..Shape::default() });
+        shop.hosts[2].agent = None;
+        shop.hosts[2].machine.is_powered = false;
+        shop.hosts[2].machine.processes.clear();
+        shop.pass(20);
 
-    let release = shop.deploy_unit(Quality::Good);
+        let release = shop.deploy_unit(Quality::Good);
+        shop.pass(LONG_ENOUGH);
+        assert_eq!(shop.count_running(&release), 0);
+
+        shop.hosts[2].machine.boot(&shop.cluster);
+        shop.restart_agent(2);
+        shop.pass(LONG_ENOUGH);
+        assert_eq!(shop.count_running(&release), 3);
+    }
+}
+
+#[test]
+fn second_maintenance_waits_for_the_end_of_the_first() {
+    let mut shop = Shop::settled(Shape::default());
+    for at in [0, 1] {
+        shop.hosts[at].machine.pause = Some(true);
+        shop.pass(20);
+        assert_eq!(shop.cluster.exports.len(), 2);
+    }
+    shop.hosts[0].machine.pause = None;
+    shop.pass(20);
+    assert_eq!(Vec::from_iter(shop.cluster.exports.keys().map(|it| it.as_str())), ["w1", "w3"]);
+}
+
+#[test]
+fn waiting_host_fills_its_old_template_with_new_values() {
+    let mut shop = Shop::settled(Shape { gathers_conf: true, ..Shape::default() });
+    let bad = shop.deployer.new_release("conf", Quality::Bad);
+    shop.deploy(&bad);
     shop.pass(LONG_ENOUGH);
-    assert_eq!(shop.count_running(&release), 0);
+    (0..3).for_each(|at| shop.restart_agent(at));
+    shop.cluster.database = 2;
+    shop.pass(LONG_ENOUGH);
+
+    assert_eq!(shop.hosts.iter().filter(|host| host.machine.has(Quality::Bad)).count(), 1);
+    assert!(shop.hosts.iter().all(|host| host.machine.database == 2));
+    assert_eq!(shop.cluster.exports.len(), 2);
 }
 
 #[test]

@@ -11,10 +11,11 @@ use std::sync::Arc;
 use dice::Dice;
 use quorate_base::ident::HostName;
 use quorate_base::spec::{Fields, HostSelector, Value};
-use quorate_exchange::exchange::collector::{Collector, Input};
+use quorate_exchange::desired::{Input, Overrides, Planner};
+use quorate_exchange::exchange::collector::{KeptTemplates, KnownExports};
 use quorate_exchange::exchange::{Address, Content, Export};
 use quorate_exchange::gate::backends::{self, Backends};
-use quorate_resources::graph::{self, Graph};
+use quorate_resources::graph::Graph;
 use quorate_template::matching::ThisHost;
 
 /// In seconds.
@@ -24,7 +25,7 @@ const DATABASE_RULE: &str = "\
 collect:
 - {rule: db, kind: value, where: {name: db}, notify: ['APP'],
    gather: {kind: file, name: db, path: /srv/db,
-            content: '{% for e in exports %}{{ e.fields.any }}{% endfor %}'}}
+            content: 'TEMPLATE {% for e in exports %}{{ e.fields.any }}{% endfor %}'}}
 ";
 
 /// What stays the same throughout one simulation.
@@ -40,6 +41,10 @@ pub(super) struct Shape {
     pub(super) has_migration: bool,
     /// A template gives each host other definitions.
     pub(super) has_template: bool,
+    /// `conf` is the template of the gathered file, and no file of its own.
+    pub(super) gathers_conf: bool,
+    /// `app` has no `lock`.
+    pub(super) has_default_lock: bool,
 }
 
 impl Shape {
@@ -51,6 +56,17 @@ impl Shape {
             has_side: !is_clustered && dice.one_in(3),
             has_migration: dice.one_in(3),
             has_template: dice.one_in(2),
+            gathers_conf: dice.one_in(3),
+            has_default_lock: !is_clustered && dice.one_in(2),
+        }
+    }
+
+    /// The name of a service's lock.
+    pub(super) fn lock(self, service: &'static str) -> &'static str {
+        match service {
+            "app" if self.has_default_lock && self.can_reload => "svc.app",
+            "app" if self.has_default_lock => "exec.app",
+            _ => service,
         }
     }
 }
@@ -136,12 +152,22 @@ fn text(shape: Shape, release: &Release, host: &HostName) -> String {
     let probe = |name: &str, port: usize| {
         format!("{{name: {name}, port: {port}, every: 1s, timeout: {PROBE_TIMEOUT}}}")
     };
+    let lock = |name: &str| {
+        if name == "app" && shape.has_default_lock {
+            String::new()
+        } else {
+            format!(", lock: {name}")
+        }
+    };
     let command =
-        |name: &str| format!("{{name: {name}, cmd: 'true', refreshonly: true, lock: {name}}}");
+        |name: &str| format!("{{name: {name}, cmd: 'true', refreshonly: true{}}}", lock(name));
 
     let mut files = Vec::new();
     let mut edges = vec![edge(app, "probe[app]", false)];
     for (name, version) in &release.files {
+        if *name == "conf" && shape.gathers_conf {
+            continue;
+        }
         let folder = if *name == "unit" { "/etc/systemd/system/app.service.d" } else { "/srv" };
         let own = if shape.has_template { host.as_str() } else { "" };
         let number = version.number;
@@ -156,7 +182,7 @@ fn text(shape: Shape, release: &Release, host: &HostName) -> String {
     let mut probes = vec![probe("app", port)];
     let mut values = Vec::new();
     if shape.can_reload {
-        units.push("{name: app, lock: app}".to_owned());
+        units.push(format!("{{name: app{}}}", lock("app")));
     } else {
         commands.push(command("app"));
     }
@@ -183,7 +209,8 @@ fn text(shape: Shape, release: &Release, host: &HostName) -> String {
         text += &format!("  {kind}: [{}]\n", all.join(", "));
     }
     text += &format!("edges: [{}]\n", edges.join(", "));
-    text + &DATABASE_RULE.replace("APP", app)
+    let template = if shape.gathers_conf { release.files["conf"].number } else { 0 };
+    text + &DATABASE_RULE.replace("APP", app).replace("TEMPLATE", &template.to_string())
 }
 
 fn edge(from: &str, to: &str, notify: bool) -> String {
@@ -200,32 +227,42 @@ pub(super) fn compile(
     release: &Release,
     host: &HostName,
     database: usize,
+    templates: &KeptTemplates,
 ) -> Rc<HostProgram> {
-    type Key = (String, HostName, usize);
+    type Key = (String, HostName, usize, String);
     thread_local!(static CACHE: RefCell<BTreeMap<Key, Rc<HostProgram>>> = RefCell::default());
 
     let text = text(shape, release, host);
     CACHE.with_borrow_mut(|cache| {
-        let entry = cache.entry((text.clone(), host.clone(), database));
-        entry.or_insert_with(|| Rc::new(compile_text(&text, host, database))).clone()
+        let entry = cache.entry((text.clone(), host.clone(), database, format!("{templates:?}")));
+        entry.or_insert_with(|| Rc::new(compile_text(&text, host, database, templates))).clone()
     })
 }
 
-fn compile_text(text: &str, host: &HostName, database: usize) -> HostProgram {
+fn compile_text(
+    text: &str,
+    host: &HostName,
+    database: usize,
+    templates: &KeptTemplates,
+) -> HostProgram {
     let (program, mistakes) = quorate_site::yaml::parse(text);
     let program = Arc::new(program.unwrap_or_else(|| panic!("{text}{mistakes:?}")));
     let me = ThisHost::new(host.clone());
     let exports = [export(&HostName::parse("db").expect("a host name"), "db", database)];
     let site = Arc::default();
-    let input = Input::new(&program, &me, &site, &exports);
-    let collected = Collector::default().step(std::time::Duration::ZERO, input).resources;
-
-    let mut graph = graph::compile(&program, &collected).expect("the site has no cycle").graph;
-    // The collected file notifies the service, as `conf` does.
-    let conf = graph.edges.iter().find(|((from, _), edge)| from.name() == "conf" && edge.notify);
-    if let Some(((_, app), edge)) = conf {
-        graph.edges.insert((collected[0].id.clone(), app.clone()), edge.clone());
-    }
+    let input = Input {
+        program: &program,
+        version: 0,
+        me: &me,
+        site: &site,
+        exports: &exports,
+        known: KnownExports::default(),
+        overrides: &Overrides::default(),
+    };
+    let mut planner = Planner::default();
+    planner.keep_templates(templates.clone());
+    let graph =
+        planner.step(std::time::Duration::ZERO, input).expect("the site has no cycle").graph;
     let (backends, other_exports) = backends::declared(&program, &me, &graph);
-    HostProgram { graph: Arc::new(graph), backends, other_exports }
+    HostProgram { graph, backends, other_exports }
 }

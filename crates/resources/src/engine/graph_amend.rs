@@ -20,7 +20,7 @@ impl Engine {
             if old.0 != new.0 {
                 return None;
             }
-            if old.1 != new.1 {
+            if old.1 != new.1 && !old.1.runs_as(new.1) {
                 // Return `None` if `event_is_change` differs between the old and the new version,
                 // because the edges must then be rebuilt. That flag makes all outgoing edges of the
                 // resource act as `notify` edges. For example, the flag is true for a timer, which

@@ -8,7 +8,7 @@ use super::run_end::RemovedVertex;
 use super::vertex::{Successor, VertexState};
 use super::view::Tally;
 use super::{Command, Engine, Mode, State, Timestamp, VertexId};
-use crate::graph::{self, Graph};
+use crate::graph::{self, EdgeOrigin, Graph};
 use quorate_base::ident::ResourceId;
 
 impl Engine {
@@ -94,7 +94,8 @@ impl Engine {
         let restarts = |slot: &VertexState| slot.vertex.meta.rewatch && slot.state == State::Failed;
         let graph_differs = slots.iter().any(restarts) && **old != *new;
         slots.into_iter().partition(|slot| {
-            let equal = new.vertices.get(&slot.id.resource) == Some(&slot.vertex);
+            let next = new.vertices.get(&slot.id.resource);
+            let equal = next.is_some_and(|next| *next == slot.vertex || next.runs_as(&slot.vertex));
             equal && !(graph_differs && restarts(slot))
         })
     }
@@ -153,10 +154,11 @@ impl Engine {
             }
             let only_orders = edge.only_orders();
             let notify = edge.notify || (self.slots[from].events_are_changes && !only_orders);
-            let successor = Successor { to, notify, only_orders };
+            let is_declared = edge.origin == EdgeOrigin::Declared;
+            let successor = Successor { to, notify, only_orders, is_declared };
             self.slots[from].successors.push(successor);
             let gate = successor.sees(self.slots[from].gate);
-            self.slots[to].link_predecessor(from, gate, notify);
+            self.slots[to].link_predecessor(from, gate, successor);
         }
         for at in 0..self.slots.len() {
             if self.slots[at].refreshes.is_empty() {

@@ -307,7 +307,7 @@ impl Engine {
             slot.gate = new;
             for k in 0..self.slots[at].successors.len() {
                 let edge = self.slots[at].successors[k];
-                self.slots[edge.to].predecessor_moved(edge.sees(old), edge.sees(new), edge.notify);
+                self.slots[edge.to].predecessor_moved(edge.sees(old), edge.sees(new), edge);
                 self.mark(edge.to);
             }
         }

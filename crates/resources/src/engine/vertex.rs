@@ -39,6 +39,8 @@ pub(super) struct Successor {
     pub(super) notify: bool,
     /// Whether the successor runs even if the predecessor has failed.
     pub(super) only_orders: bool,
+    /// Whether the site declares the edge. Such an order also holds for all later vertices.
+    pub(super) is_declared: bool,
 }
 
 impl Successor {
@@ -138,8 +140,11 @@ pub(super) struct VertexState {
     failed_predecessors: usize,
     /// Whether the vertex may run despite them; see [`super::rejections`].
     pub(super) passes_rejections: bool,
-    /// How many of the unfinished predecessors may refresh this vertex.
-    unfinished_notifiers: usize,
+    /// How many of the unfinished predecessors may refresh this vertex, or are declared before it.
+    /// Its successors wait for them too.
+    unfinished_in_chain: usize,
+    /// How many of the failed predecessors are declared before it, and so block its successors.
+    failed_in_chain: usize,
     /// The effect of this vertex on its successors: they may run, must wait, or are blocked. The
     /// successors derive their counts of unfinished and failed predecessors from this value.
     pub(super) gate: SuccessorGate,
@@ -188,7 +193,8 @@ impl VertexState {
             unfinished_predecessors: 0,
             failed_predecessors: 0,
             passes_rejections: false,
-            unfinished_notifiers: 0,
+            unfinished_in_chain: 0,
+            failed_in_chain: 0,
             gate: SuccessorGate::Waiting,
         }
     }
@@ -458,7 +464,7 @@ impl VertexState {
     ///
     /// Suppose `a` notifies `b`, and `b` comes before `c`. While `a` is unfinished, it may still
     /// refresh `b`. So `b` makes `c` wait, even if `b` itself has nothing to do. Otherwise `c`
-    /// could run before `b` is refreshed.
+    /// could run before `b` is refreshed. A declared order leads through `b` in the same way.
     pub(super) fn derive_gate(&self) -> SuccessorGate {
         match SuccessorGate::of(self.shown_state()) {
             // In a catalog, an order leads through the borders of classes, which are seldom dirty.
@@ -468,7 +474,8 @@ impl VertexState {
             SuccessorGate::Open if self.place.is_some() && self.unfinished_predecessors > 0 => {
                 SuccessorGate::Waiting
             }
-            SuccessorGate::Open if self.unfinished_notifiers > 0 => SuccessorGate::Waiting,
+            SuccessorGate::Open if self.failed_in_chain > 0 => SuccessorGate::Blocked,
+            SuccessorGate::Open if self.unfinished_in_chain > 0 => SuccessorGate::Waiting,
             gate => gate,
         }
     }
@@ -479,7 +486,8 @@ impl VertexState {
         (self.successors, self.predecessors) = (old.successors, old.predecessors);
         self.unfinished_predecessors = old.unfinished_predecessors;
         self.failed_predecessors = old.failed_predecessors;
-        self.unfinished_notifiers = old.unfinished_notifiers;
+        self.unfinished_in_chain = old.unfinished_in_chain;
+        self.failed_in_chain = old.failed_in_chain;
     }
 
     /// Removes all edges.
@@ -489,13 +497,14 @@ impl VertexState {
         self.rank = 0;
         self.unfinished_predecessors = 0;
         self.failed_predecessors = 0;
-        self.unfinished_notifiers = 0;
+        self.unfinished_in_chain = 0;
+        self.failed_in_chain = 0;
     }
 
     /// Adds a predecessor, and updates the counts of unfinished and failed predecessors.
-    pub(super) fn link_predecessor(&mut self, from: usize, gate: SuccessorGate, notify: bool) {
+    pub(super) fn link_predecessor(&mut self, from: usize, gate: SuccessorGate, edge: Successor) {
         self.predecessors.push(from);
-        self.predecessor_moved(SuccessorGate::Open, gate, notify);
+        self.predecessor_moved(SuccessorGate::Open, gate, edge);
     }
 
     /// Updates this vertex's counts of unfinished and failed predecessors after one predecessor has
@@ -504,10 +513,16 @@ impl VertexState {
         &mut self,
         old: SuccessorGate,
         new: SuccessorGate,
-        notify: bool,
+        edge: Successor,
     ) {
-        self.unfinished_notifiers += usize::from(notify && new == SuccessorGate::Waiting);
-        self.unfinished_notifiers -= usize::from(notify && old == SuccessorGate::Waiting);
+        if edge.notify || edge.is_declared {
+            self.unfinished_in_chain += usize::from(new == SuccessorGate::Waiting);
+            self.unfinished_in_chain -= usize::from(old == SuccessorGate::Waiting);
+        }
+        if edge.is_declared {
+            self.failed_in_chain += usize::from(new == SuccessorGate::Blocked);
+            self.failed_in_chain -= usize::from(old == SuccessorGate::Blocked);
+        }
         match old {
             SuccessorGate::Open => {}
             SuccessorGate::Waiting => self.unfinished_predecessors -= 1,

@@ -69,8 +69,8 @@ pub struct VertexView<'a> {
     pub outcome: Option<&'a Outcome>,
     /// The time when the vertex entered its current state.
     pub since: Timestamp,
-    /// Direct predecessors that failed or are blocked, sorted by id. Empty unless this vertex is
-    /// blocked.
+    /// The nearest predecessors that failed or are blocked, sorted by id. Empty unless this vertex
+    /// is blocked.
     pub blocked_by: Vec<&'a ResourceId>,
     /// The next automatic retry, if there is one.
     pub retry: Option<Attempt>,
@@ -112,7 +112,7 @@ pub struct Failure {
 pub struct Blockage {
     /// The kind and name of the resource.
     pub id: ResourceId,
-    /// The direct predecessors that failed or are blocked; never empty.
+    /// The nearest predecessors that failed or are blocked; never empty.
     pub by: Vec<ResourceId>,
 }
 
@@ -160,26 +160,39 @@ impl Engine {
 
     fn view(&self, at: usize) -> VertexView<'_> {
         let slot = &self.slots[at];
-        let blocked = slot.state == State::Blocked;
-        let bad = slot.predecessors.iter().map(|from| &self.slots[*from]);
-        let bad = bad.filter(|from| blocked && from.gate == SuccessorGate::Blocked);
-        let bad = bad.filter(|from| {
-            // The successors are sorted, as the edges of the graph are.
-            let edge = from.successors.binary_search_by_key(&at, |edge| edge.to);
-            !edge.is_ok_and(|index| from.successors[index].only_orders)
-        });
         VertexView {
             id: &slot.id,
             state: slot.shown_state(),
             error: slot.error().filter(|_| slot.shown_state() == State::Failed),
             outcome: slot.last.as_ref().and_then(|last| last.as_ref().ok()),
             since: slot.since,
-            blocked_by: bad.map(|from| &from.id.resource).collect(),
+            blocked_by: if slot.state == State::Blocked { self.blockers(at) } else { Vec::new() },
             retry: slot.retries.next.map(|at| {
                 let left = slot.retries.left(&slot.vertex.meta).map(|left| left.saturating_add(1));
                 Attempt { at, left }
             }),
         }
+    }
+
+    /// The nearest predecessors that have failed or are blocked, also behind unchanged ones.
+    fn blockers(&self, at: usize) -> Vec<&ResourceId> {
+        let mut seen = BTreeSet::new();
+        let mut open = vec![at];
+        let is_bad =
+            |at: usize| SuccessorGate::of(self.slots[at].shown_state()) == SuccessorGate::Blocked;
+        while let Some(at) = open.pop() {
+            for &from in &self.slots[at].predecessors {
+                let earlier = &self.slots[from];
+                // The successors are sorted, as the edges of the graph are.
+                let edge = earlier.successors.binary_search_by_key(&at, |edge| edge.to);
+                let blocks = earlier.gate == SuccessorGate::Blocked
+                    && !edge.is_ok_and(|index| earlier.successors[index].only_orders);
+                if blocks && seen.insert(from) && !is_bad(from) {
+                    open.push(from);
+                }
+            }
+        }
+        seen.into_iter().filter(|at| is_bad(*at)).map(|at| &self.slots[at].id.resource).collect()
     }
 
     /// What is known about the host from the earlier runs of this vertex.

@@ -336,7 +336,7 @@ pub(crate) mod tests {
             ..use_of_class("web", "{}", None, Span::default())
         };
         let (resources, name) = (ids.iter().map(spec).collect(), "g".to_owned());
-        let mut declared = Program { name, resources, edges: Vec::new(), collect: Vec::new() };
+        let mut declared = Program { name, resources, ..Program::default() };
         declared.resources.push(use_of_class("web", "{}", None, Span::default()));
         declared.edges.extend(edges.iter().map(|(from, to)| edge(from, to, false)));
         let inputs = inputs(&declared, Setup::default()).unwrap();

@@ -58,6 +58,7 @@ fn compile_kinds(
 ) -> Result<(Compiled, Vec<String>), Vec<Diagnostic>> {
     let mut compiled = Compiled::default();
     compiled.graph.name.clone_from(&program.name);
+    compiled.graph.default_locks.clone_from(&program.default_locks);
     let stated = stated_edges(program);
     let mut mistakes = cycle::declared_cycles(&stated);
     let here = |spec: &&ResourceSpec| !spec.export.as_ref().is_some_and(|export| export.hidden);

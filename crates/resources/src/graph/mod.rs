@@ -5,9 +5,10 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::kind::{GraphView, Name, OtherPackageFile, Resource, str_field};
+use crate::kind::{GraphView, Name, OtherPackageFile, Resource, restart_lock, str_field};
 use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::spec::{Fields, Meta, Receive};
+use quorate_template::GatherTemplate;
 
 mod amend;
 mod automatic_edges;
@@ -48,6 +49,19 @@ pub struct Graph {
     pub vertices: BTreeMap<ResourceId, Arc<Vertex>>,
     /// All edges, keyed by a pair of resources. The first resource runs before the second.
     pub edges: BTreeMap<(ResourceId, ResourceId), Edge>,
+    /// See [`Program::default_locks`].
+    pub default_locks: BTreeMap<ResourceId, String>,
+    /// The gathered resources that notify others, even while their rule has no result.
+    pub gathered: BTreeMap<ResourceId, GatheredResource>,
+}
+
+/// What the site says about a resource that a rule gathers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GatheredResource {
+    pub template: GatherTemplate,
+    pub notifies: Vec<ResourceId>,
+    /// Whether its vertex is made from an earlier template, because this one waits for a turn.
+    pub is_outdated: bool,
 }
 
 /// One resource of the graph. `==` ignores the `resource` field.
@@ -150,6 +164,18 @@ pub(crate) fn order_holder() -> ResourceId {
 }
 
 impl Vertex {
+    /// Whether both are equal, apart from the terms under which hosts take turns.
+    pub fn runs_as(&self, other: &Vertex) -> bool {
+        let kind = self.id.kind();
+        if !restart_lock::KINDS.contains(&kind) {
+            return self == other;
+        }
+        let counts = |(name, _): &(&str, _)| !restart_lock::is_term(kind, name);
+        (&self.id, &self.meta, &self.origin) == (&other.id, &other.meta, &other.origin)
+            && self.receives == other.receives
+            && self.fields.iter().filter(counts).eq(other.fields.iter().filter(counts))
+    }
+
     /// Whether Puppet has compiled the resource.
     pub fn is_of_catalog(&self) -> bool {
         self.meta.sema.contains(&quorate_base::spec::Semaphore::Catalog)

@@ -86,6 +86,11 @@ pub struct ResourceSpec {
 }
 
 impl ResourceSpec {
+    /// The `noop` that takes the place of a hidden export in the order of a site.
+    pub fn placeholder_id(&self) -> ResourceId {
+        ResourceId::new("noop", format!("export of {} {}", self.id.kind(), self.id.name()))
+    }
+
     /// Returns the position of this field's value, or of the resource's name if the field has no
     /// position.
     pub fn place(&self, field: Option<&str>) -> Span {
@@ -245,6 +250,9 @@ pub struct Program {
     pub edges: Vec<EdgeSpec>,
     /// All collect rules in file order.
     pub collect: Vec<CollectRule>,
+    /// For each `svc` and `exec` of a site, the lock that it has if it takes turns without `lock`.
+    /// The name is the same on all hosts that get the resource from the same entry.
+    pub default_locks: BTreeMap<ResourceId, String>,
 }
 
 impl Program {
@@ -278,8 +286,8 @@ impl Program {
     /// The resources that differ from those of `old`, if both programs have the same resources,
     /// edges and exports, and no rules.
     pub fn edited_since(&self, old: &Program) -> Option<Vec<ResourceSpec>> {
-        let is_alike = (&self.name, self.resources.len(), &self.edges)
-            == (&old.name, old.resources.len(), &old.edges);
+        let is_alike = (&self.name, self.resources.len(), &self.edges, &self.default_locks)
+            == (&old.name, old.resources.len(), &old.edges, &old.default_locks);
         (is_alike && self.collect.is_empty() && old.collect.is_empty()).then_some(())?;
         let edited = self.resources.iter().zip(&old.resources).filter(|(new, old)| new != old);
         edited

@@ -75,7 +75,7 @@ fn program(names: &[&str], edges: &[(&str, &str)]) -> Program {
         name: "test".to_owned(),
         resources: names.iter().map(|name| spec(name)).collect(),
         edges: edges.iter().map(|(from, to)| edge(from, to)).collect(),
-        collect: Vec::new(),
+        ..Program::default()
     }
 }
 

@@ -73,7 +73,7 @@ pub use crate::kinds::mount::awaited::AwaitedMounts;
 pub use crate::kinds::mount::table::{MOUNTINFO, unescape as unescape_mount_field};
 pub(crate) use crate::kinds::noop::idle;
 pub(crate) use crate::kinds::probe::PROBE;
-pub use crate::kinds::probe::probe_timeout;
+pub use crate::kinds::probe::{probe_fall, probe_timeout};
 pub use crate::kinds::setting::is_typed_setting;
 pub use crate::kinds::svc::system_unit;
 pub use crate::kinds::svc::unrefreshed::{ChangedFile, ServiceFiles};

@@ -146,7 +146,7 @@ impl Owners {
 
     /// Hashes all that a plan reads here.
     pub(super) fn hash_for_plan(&self, hasher: &mut impl Hasher) {
-        let Graph { name, vertices, edges } = &*self.graph;
+        let Graph { name, vertices, edges, .. } = &*self.graph;
         let UndoPolicy { resources, gathered, rules, forget, empty_roles } = &*self.policy;
         (name, gathered, rules, forget, empty_roles, &self.collected, &self.secret).hash(hasher);
         (vertices.len(), edges.len()).hash(hasher);

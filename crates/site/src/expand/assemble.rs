@@ -5,21 +5,22 @@ use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
-use super::Expansion;
 use super::declaration::{Declaration, Relation};
 use super::ends::{Index, Pattern, Target, patterns, patterns_here, rule_id};
-use super::fill::{Item, Link, Made, RESOURCES_MAX, is_hidden};
+use super::fill::{Item, Link, Made, RESOURCES_MAX, bare_noop, is_hidden};
+use super::form::hash;
 use super::walk::{Frame, Placed, Walk};
+use super::{Expansion, default_locks};
 use crate::yaml::findings::Findings;
 use crate::yaml::program::checks::{self, Passed};
 use crate::yaml::rules::shadowed;
 use quorate_base::collections::{QuickHash, QuickMap};
 use quorate_base::diag::{Diagnostic, Span};
 use quorate_base::ident::ResourceId;
-use quorate_base::spec::Retry;
 use quorate_base::spec::rule::Reference;
+use quorate_base::spec::{Retry, Value};
 use quorate_resources::graph::{EdgeSpec, Program, ResourceSpec};
-use quorate_resources::kind;
+use quorate_resources::kind::{self, restart_lock};
 use quorate_template::{CollectRule, FullRule, Work};
 
 /// How many collect rules a host can have. Each export is compared with each rule.
@@ -210,7 +211,17 @@ fn difference<'s>(first: &'s ResourceSpec, second: &'s ResourceSpec) -> Option<&
 impl<'w> Assembler<'w> {
     fn add(&mut self, placed: &'w Placed<'w>, at: usize, item: &'w Item) -> Option<Owner> {
         let member = match &item.made {
-            Made::Resource(spec) => self.add_resource(spec, placed.frame)?,
+            Made::Resource(spec) if is_hidden(spec) => {
+                self.add_resource(spec, placed.frame);
+                self.add_placeholder(spec, placed, item)?
+            }
+            Made::Resource(spec) => {
+                if restart_lock::KINDS.contains(&spec.id.kind()) {
+                    let name = || default_locks::name(self.walk, placed, &spec.id);
+                    self.program.default_locks.entry(spec.id.clone()).or_insert_with(name);
+                }
+                self.add_resource(spec, placed.frame)?
+            }
             Made::Failure(spec) => {
                 let (declaration, walk) = (placed.declaration, self.walk);
                 let new = || Failed::new(spec.id.clone(), declaration, walk);
@@ -231,6 +242,40 @@ impl<'w> Assembler<'w> {
             frame = outer;
         }
         Some(Owner::Member(member))
+    }
+
+    /// A hidden export has no vertex. If the site orders it after something, a `noop` takes its
+    /// place in that order, and the export waits for the `noop`.
+    fn add_placeholder(
+        &mut self,
+        spec: &ResourceSpec,
+        placed: &Placed<'_>,
+        item: &Item,
+    ) -> Option<Member> {
+        let comes_after = |item: &Item| {
+            let mut links = item.links.iter().filter(|link| link.relation == Relation::After);
+            links.any(|link| !matches!(link.target, Target::Output(_)))
+        };
+        let mut is_ordered = comes_after(item);
+        let mut frame = placed.frame;
+        while let Some((outer, at)) = self.walk.frames[frame].parent {
+            is_ordered |= self.walk.placed[at].expanded.items.iter().any(comes_after);
+            frame = outer;
+        }
+        // In mcl, an edge to a hidden resource has no effect.
+        if !is_ordered || placed.declaration.script().is_some() {
+            return None;
+        }
+
+        let mut noop = bare_noop(spec.placeholder_id().name().to_owned(), spec.span);
+        if self.applied.contains_key(&noop.id) {
+            return Some(Member::Resource(noop.id));
+        }
+        // Each version of the export must wait for a run of its own. No digest may show a secret.
+        let has_secrets = !placed.expanded.secrets.is_empty();
+        let open = Vec::from_iter(spec.fields.iter().filter(|_| !has_secrets));
+        noop.fields.insert("comment", Value::Str(format!("version {:016x}", hash(&open))));
+        self.add_resource(&noop, placed.frame)
     }
 
     /// Adds a resource, unless an equal one is there. One that is only exported is no member.

@@ -96,6 +96,10 @@ impl Declaration {
         }
     }
 
+    pub(super) fn kind_name(&self) -> Option<&'static str> {
+        if let What::Resource(kind) = self.what { Some(kind.name()) } else { None }
+    }
+
     pub(super) fn role(&self) -> Option<usize> {
         if let What::Use(role) = self.what { Some(role) } else { None }
     }

@@ -19,6 +19,7 @@
 //! | `fill` | turns one declaration into resources, rules or uses of a role |
 //! | `walk` | visits the roles of a host, and reuses earlier results |
 //! | `assemble`, `ends` | merge equal declarations, and resolve the ends of edges |
+//! | `default_locks` | names the lock of a service without `lock` |
 //! | `patch`, `item_list` | update the last program, and share what is unchanged |
 //! | `assertions` | the key `assert` |
 //! | `classes` | the roles that are classes of Puppet |
@@ -33,6 +34,7 @@ mod assemble;
 pub(crate) mod assertions;
 mod classes;
 mod declaration;
+mod default_locks;
 mod differences;
 mod ends;
 mod evaluate;

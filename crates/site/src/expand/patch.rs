@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::iter::zip;
 use std::sync::Arc;
 
-use super::fill::{Expanded, Made};
+use super::fill::{Expanded, Made, is_hidden};
 use super::walk::Walk;
 use super::{Expansion, OUTPUT};
 use crate::yaml::program::checks::Passed;
@@ -46,6 +46,13 @@ impl Assembled {
     pub(super) fn patch(mut self, walk: &Walk<'_>, passed: &mut Passed) -> Option<Self> {
         let current = self.expansion.program.take()?;
         let edited = self.edited_resources(walk, passed)?;
+        // The placeholder of a hidden export changes with it.
+        for hidden in edited.iter().filter(|spec| is_hidden(spec)) {
+            let placeholder = hidden.placeholder_id();
+            if current.resources.iter().any(|spec| spec.id == placeholder) {
+                return None;
+            }
+        }
         if self.positions.is_empty() && !edited.is_empty() {
             self.positions = positions(&self.results, &current);
         }

@@ -1,5 +1,6 @@
 //! Notes what the collecting hosts lose by a change, and how many undos that makes on each host.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Checked;
@@ -10,6 +11,7 @@ use quorate_base::spec::rule::mention;
 use quorate_exchange::deploy::consent;
 use quorate_exchange::deploy::harm::{Effect, HarmfulChange};
 use quorate_exchange::deploy::preview::{Difference, Preview, ResourceChange};
+use quorate_exchange::turns::restarts_after_removal;
 use quorate_resources::ledger::{self, Hold, Owner};
 use quorate_resources::undo;
 
@@ -82,6 +84,28 @@ impl Checked {
     pub(super) fn note_emptied_rules(&mut self, host: &HostName, preview: &Preview<'_>) {
         for rule in preview.emptied_rules(host) {
             self.add_harm(host, Effect::EmptiesRule, mention(&shown(&rule)), false);
+        }
+    }
+
+    /// No guard keeps the exports of a removed host, and `min_up` no longer counts it.
+    pub(super) fn note_removal(
+        &mut self,
+        host: &HostName,
+        removed: &HostName,
+        preview: &Preview<'_>,
+        known: &Known,
+    ) {
+        for rule in preview.shrunk_rules(host) {
+            self.add_harm(host, Effect::ShrinksRule, mention(&shown(&rule)), false);
+        }
+        let changes = LazyCell::new(|| preview.changes(host).unwrap_or_default().changes);
+        let is_refreshed = |resource: &str| {
+            changes.iter().any(|change| {
+                matches!(change.what, Difference::Refreshed(_)) && change.id.to_string() == resource
+            })
+        };
+        for service in restarts_after_removal(&known.hosts, host, removed, is_refreshed) {
+            self.add_harm(host, Effect::RestartsService, service, false);
         }
     }
 

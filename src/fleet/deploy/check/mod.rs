@@ -44,6 +44,7 @@ use quorate_exchange::deploy::progress::grouped;
 use quorate_exchange::deploy::rollout::OldFailures;
 use quorate_exchange::deploy::shifts::ServiceShifts;
 use quorate_exchange::deploy::{Changes, Deploys};
+use quorate_exchange::turns::{PlannedService, expected_waits};
 use quorate_resources::ledger::UndoForecast;
 use quorate_template::matching::ThisHost;
 
@@ -74,6 +75,8 @@ pub(crate) struct Checked {
     pub(crate) shifts: ServiceShifts,
     /// The longest `timeout` among the probes of each host.
     pub(crate) probe_timeouts: BTreeMap<HostName, Duration>,
+    /// The services whose hosts take turns afterwards.
+    pub(crate) services: Vec<PlannedService>,
     /// The hosts that have collect rules afterwards.
     pub(crate) collectors: Forecasts,
     /// The exports of offline hosts that the change withdraws.
@@ -110,17 +113,38 @@ pub(crate) struct Checked {
     pub(crate) unanswered: BTreeMap<HostName, String>,
     /// The resources whose undo may bring back an older rule, on the hosts without an answer.
     pub(crate) doubtful: BTreeMap<HostName, Vec<ResourceId>>,
+    /// The hosts on which a service may restart. Filled only if a restart would have to wait.
+    restarting: BTreeSet<HostName>,
     inputs: Inputs,
 }
 
 impl Checked {
     /// Says for whom the changed hosts would have to wait.
     pub(crate) fn turn_warnings(&self, known: &Known) -> String {
-        let changed = self.changes.iter().filter(|(_, changes)| !changes.is_empty());
-        let trying = self.tries.iter().filter(|(_, changes)| !changes.is_empty());
-        let hosts = changed.map(|(host, _)| host).chain(trying.map(|(host, _)| host)).collect();
-        let waits = quorate_exchange::turns::expected_waits(&known.hosts, &hosts);
+        let waits = expected_waits(&known.hosts, &self.services, &self.restarting);
         waits.iter().map(|wait| format!("warning: {wait}\n")).collect()
+    }
+
+    fn note_services(&mut self, preview: &Preview<'_>, known: &Known) {
+        self.services = preview.planned_services();
+        let all = BTreeSet::from_iter(self.hosts.iter().cloned());
+        // Comparing the graphs takes long, and seldom matters.
+        if expected_waits(&known.hosts, &self.services, &all).is_empty() {
+            return;
+        }
+        for host in all {
+            let own = self.services.iter().filter(|it| it.hosts.contains(host.as_str()));
+            let own = BTreeSet::from_iter(own.flat_map(|service| &service.resources));
+            let restarts = |change: &ResourceChange| {
+                change.id.kind() == "pkg" || own.contains(&change.id.to_string())
+            };
+            let waits = known.hosts[&host].turns().is_some_and(|report| report.is_waiting);
+            if !own.is_empty()
+                && (waits || preview.changes(&host).is_ok_and(|it| it.changes.iter().any(restarts)))
+            {
+                self.restarting.insert(host);
+            }
+        }
     }
 
     /// Notes what a host undoes when it changes from `old` to `new`, and returns these changes.
@@ -358,6 +382,7 @@ fn compare(
     let withdrawn = checked.note_withdrawals(&preview, known, change.removed_host);
     let mut stranded = String::new();
     if change.depth != Depth::OneStep {
+        checked.note_services(&preview, known);
         stranded = checked.note_stranded(&preview, known);
         problems.extend(exports::forbidden(&preview, known));
         let deadlocks = preview.deadlocks().into_iter();
@@ -383,6 +408,9 @@ fn compare(
         checked.note_confirm(&host, versions);
         if let Some(new) = new.filter(|_| Some(&host) != change.removed_host) {
             checked.note_uncollected(&host, new, &withdrawn, &preview);
+            if let Some(removed) = change.removed_host {
+                checked.note_removal(&host, removed, &preview, known);
+            }
             // Between two steps, a rule and its exports may not match yet.
             if new.is_site && change.depth != Depth::OneStep {
                 checked.note_emptied_rules(&host, &preview);

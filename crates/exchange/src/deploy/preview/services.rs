@@ -10,9 +10,10 @@ use crate::deploy::shifts::{RuleLimit, ServiceShifts};
 use crate::exchange::collector::{Input, selection};
 use crate::exchange::{Address, Export};
 use crate::gate::backends;
+use crate::turns::{Neighbours, PlannedService, min_up, service_locks};
 use quorate_base::diag::Diagnostic;
 use quorate_base::ident::{HostName, ResourceId, counted, shown};
-use quorate_resources::graph::{Program, ResourceSpec};
+use quorate_resources::graph::{self, Program, ResourceSpec};
 use quorate_resources::kind::{probe_timeout, restart_lock, str_field};
 use quorate_template::FullRule;
 
@@ -115,6 +116,58 @@ impl Preview<'_> {
     ) -> BTreeMap<Arc<str>, Vec<Address>> {
         let me = this_host(&self.scene.site, host);
         selection::by_rule(Input::new(program, &me, &self.scene.site, exports))
+    }
+
+    /// The services whose hosts take turns after the deploy.
+    pub fn planned_services(&self) -> Vec<PlannedService> {
+        let may_take_turns = |spec: &ResourceSpec| {
+            lock_of(spec).is_some()
+                || spec.fields.contains_key("min_up")
+                || (spec.id.kind() == "probe" && spec.fields.contains_key("every"))
+                || backends::health_terms(spec).is_some()
+        };
+        let mut all: BTreeMap<String, PlannedService> = BTreeMap::new();
+        for (host, Programs { after, .. }) in &self.scene.hosts {
+            if !after.resources.iter().any(may_take_turns) {
+                continue;
+            }
+            let me = this_host(&self.scene.site, host);
+            let Ok(compiled) = graph::compile(&after.on_host(&me), &[]) else { continue };
+            let graph = &compiled.graph;
+            let (backends, _) = backends::declared(after, &me, graph);
+            let neighbours = Neighbours::of(graph);
+            for (id, lock) in service_locks(graph, &backends) {
+                // A mere command, such as a migration, has no health that could count.
+                let counts = id.kind() == "svc"
+                    || lock.min_up.is_some()
+                    || !neighbours.probes_after(&id, graph).is_empty()
+                    || backends.values().any(|backend| backend.services.contains(&id));
+                if counts && str_field(&graph.vertices[&id].fields, "state") != Some("stopped") {
+                    let service = all.entry(lock.name.clone()).or_default();
+                    service.lock = lock.name;
+                    service.resources.insert(id.to_string());
+                    service.hosts.insert(host.to_string());
+                    service.declared_min_up = service.declared_min_up.max(lock.min_up);
+                    service.min_up = min_up(service.declared_min_up, service.hosts.len());
+                }
+            }
+        }
+        all.into_values().collect()
+    }
+
+    /// The rules of a host that the change takes below their `min`, but not to nothing.
+    pub fn shrunk_rules(&self, host: &HostName) -> Vec<Arc<str>> {
+        let program = &self.scene.hosts[host].after;
+        let mut rules = self.rules_with(host, program, |rule| rule.expect.min > 1);
+        if !rules.is_empty() {
+            let [old, new] =
+                [&self.before, &self.after].map(|it| self.selection(host, program, it));
+            rules.retain(|rule| {
+                let [old, new] = [&old, &new].map(|all| all.get(&rule.id).map_or(0, Vec::len));
+                0 < new && new < old && new < rule.expect.min
+            });
+        }
+        rules.into_iter().map(|rule| rule.id).collect()
     }
 
     /// The longest `timeout` among the probes of each host that has any after the deploy.

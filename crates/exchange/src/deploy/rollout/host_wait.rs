@@ -274,6 +274,10 @@ impl HostWait {
     }
 
     fn decide(&mut self, context: &mut RolloutContext) -> bool {
+        // Nobody can tell how long a download takes, so the limit begins when it has ended.
+        if !context.settings.wait.is_zero() && self.is_any_installing() {
+            self.clock.restart_limit(context.now, context.settings.wait);
+        }
         self.clock.allow_probe(&context.settings, self.probe_timeout());
         let rule_wait = self.rule_wait();
         let Some(left) = self.clock.left(context.now, rule_wait) else {
@@ -307,6 +311,13 @@ impl HostWait {
             return false;
         }
         true
+    }
+
+    fn is_any_installing(&self) -> bool {
+        self.states.iter().any(|(name, state)| {
+            matches!(state, HostState::Busy(_))
+                && self.hosts[name].record.as_ref().is_some_and(|record| record.is_installing)
+        })
     }
 
     /// The longest time for which a busy host may be waiting for a probe.

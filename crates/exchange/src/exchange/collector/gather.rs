@@ -16,28 +16,31 @@ use super::faulty::{Failure, without_faults, without_withdrawn};
 use super::hold::Holds;
 use super::outcome::{GatherFailure, subject};
 use super::rule::{CompiledRule, FieldTemplate, RenderError};
-use super::{Candidate, Context, Rule, hold};
+use super::{Candidate, Context, KeptTemplates, Rule, hold};
 use crate::exchange::site::policy::Ruling;
 use crate::exchange::{Address, Export, HeldExport, ReasonCode};
 use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::spec::Fields;
-use quorate_base::spec::rule::Consent;
+use quorate_base::spec::rule::{Consent, Where};
 use quorate_resources::graph::Built;
 use quorate_resources::kind::value::mark_secret;
 use quorate_resources::kind::{self, Kind, Power};
 use quorate_template::matching::{Subject, TemplateError, Vars};
+use quorate_template::{FullRule, GatherTemplate};
 
 /// Makes one resource for each rule that has `gather`, and adds it to `candidates`. The parameter
 /// `exports` holds one list per rule: the exports that the rule has selected. The rules in
-/// `blocked` still lack an export.
+/// `blocked` still lack an export. Returns the resources that a kept template has made.
 pub(super) fn all(
     context: &Context<'_>,
     exports: Vec<Vec<Arc<Export>>>,
     blocked: &BTreeSet<Arc<str>>,
+    kept_templates: &KeptTemplates,
     holds: &mut Holds,
     candidates: &mut Vec<Candidate>,
     held: &mut Vec<HeldExport>,
-) {
+) -> Vec<ResourceId> {
+    let mut outdated = Vec::new();
     for (rule, exports) in context.rules.all.iter().zip(exports) {
         let Rule::Full(rule) = rule else { continue };
         let Some(fields) = &rule.gather else { continue };
@@ -50,7 +53,14 @@ pub(super) fn all(
         let make = |exports: &[Arc<Export>]| one(context, rule, fields, exports);
         let last = holds.gathered(&rule.declared);
         let (failure, reason) = match make(&exports) {
-            Ok(candidate) => {
+            Ok(mut candidate) => {
+                if let Some(template) = kept_templates.get(&candidate.id)
+                    && let Some(earlier) = with_template(context, rule, template, &exports)
+                    && earlier.fields != candidate.fields
+                {
+                    outdated.push(candidate.id.clone());
+                    candidate = earlier;
+                }
                 *last = Gathered { exports: Some(exports), hides_faults: false };
                 candidates.push(candidate);
                 continue;
@@ -87,6 +97,24 @@ pub(super) fn all(
         }
         held.push(reason);
     }
+    outdated
+}
+
+/// What a rule makes with an earlier template. `None` if that cannot handle today's exports.
+fn with_template(
+    context: &Context<'_>,
+    rule: &Arc<CompiledRule>,
+    template: &GatherTemplate,
+    exports: &[Arc<Export>],
+) -> Option<Candidate> {
+    let mut declared = FullRule::clone(&rule.declared);
+    declared.gather.as_mut()?.fields.clone_from(&template.fields);
+    declared.bindings.clone_from(&template.bindings);
+    // The exports are selected already, and today's filter may read values that were not bound.
+    declared.filter = Where::All(Vec::new());
+    let earlier = Arc::new(CompiledRule::new(&Arc::new(declared)).ok()?);
+    let candidate = one(context, &earlier, earlier.gather.as_ref()?, exports).ok()?;
+    Some(Candidate { rule: Some(Arc::clone(rule)), ..candidate })
 }
 
 fn is_allowed(context: &Context<'_>, address: &Address) -> bool {

@@ -29,7 +29,7 @@ use super::{Address, DEFAULT_CHANNEL, Export, Site};
 use quorate_base::ident::{HostName, ResourceId};
 use quorate_resources::graph::{Collected, Program, RuleOrder};
 use quorate_template::matching::ThisHost;
-use quorate_template::{CollectRule, FullRule};
+use quorate_template::{CollectRule, FullRule, GatherTemplate};
 
 mod awaited;
 mod checks;
@@ -68,7 +68,7 @@ use self::first_results::RuleResult;
 pub use self::former_rules::CollectorStep;
 use self::former_rules::FormerRules;
 use self::hold::Holds;
-use self::judgements::{Judgements, Sorted};
+use self::judgements::{Judgements, Sorted, Verdict};
 use self::kept::Leftovers;
 use self::messages::Message;
 pub use self::messages::Problems;
@@ -176,12 +176,17 @@ pub struct Collector {
     delays: Vec<RuleDelay>,
     /// Which rules have had a result. The agent saves this, and sets it before the first step.
     pub first_results: FirstResults,
+    /// The templates to gather with instead of those of the rules, which wait for a turn.
+    pub kept_templates: KeptTemplates,
     local: Arc<LocalIndex>,
     /// Instructions for removing collected resources later, with one entry for each resource. The
     /// agent saved this list before it restarted. The collector applies an entry when no host
     /// exports its resource any more.
     pending_removals: Vec<Collected>,
 }
+
+/// Earlier templates, by the resource that they gather.
+pub type KeptTemplates = BTreeMap<ResourceId, GatherTemplate>;
 
 /// What the collector looks up in the local graph file. Each part is computed on first use.
 #[derive(Default)]
@@ -231,7 +236,7 @@ impl Collector {
 
         let all = self.judgements.all();
         let (collection, results, mut delays) =
-            context.collect(all, &mut self.holds, &mut self.pending_removals);
+            context.collect(all, &self.kept_templates, &mut self.holds, &mut self.pending_removals);
         delays.iter_mut().for_each(|delay| delay.continue_from(&self.delays));
         self.delays = delays;
         self.leftovers.may_purge = !collection.is_withheld;
@@ -264,6 +269,23 @@ impl Collector {
     /// What the rules have held back in the last step.
     pub fn delays(&self) -> &[RuleDelay] {
         &self.delays
+    }
+
+    /// The [names](Address::name_in_topic) of the exports that the rules select or keep. `None` if
+    /// there are more than `limit`.
+    pub fn selected_names(&self, limit: usize) -> Option<BTreeSet<String>> {
+        let is_claimed =
+            |verdict: &Verdict| verdict.rule().is_some() || matches!(verdict, Verdict::Held(_));
+        let judged = self.judgements.all().iter().filter(|(_, all)| all.iter().any(is_claimed));
+        let mut found = BTreeMap::new();
+        for export in judged.map(|(export, _)| export).chain(self.kept_exports()) {
+            let Address { channel, kind, name, .. } = &export.address;
+            found.insert((channel, kind, name), &export.address);
+            if found.len() > limit {
+                return None;
+            }
+        }
+        Some(found.into_values().map(Address::name_in_topic).collect())
     }
 
     /// The earlier exports that the rules keep applying.
@@ -463,6 +485,7 @@ impl Context<'_> {
     fn collect(
         &self,
         judged: &[judgements::Judged],
+        kept_templates: &KeptTemplates,
         holds: &mut Holds,
         pending_removals: &mut Vec<Collected>,
     ) -> (Collection, BTreeMap<Arc<str>, RuleResult>, Vec<RuleDelay>) {
@@ -507,7 +530,15 @@ impl Context<'_> {
         }
         // A template may rely on `expect`, as `exports[0]` does.
         let incomplete = &waits.blocked | &guarded;
-        gather::all(self, gathered, &incomplete, holds, &mut candidates, &mut held);
+        let outdated = gather::all(
+            self,
+            gathered,
+            &incomplete,
+            kept_templates,
+            holds,
+            &mut candidates,
+            &mut held,
+        );
         let mut kept_hosts = KeptHosts::new();
         for violation in &violations {
             violation.enforce(self, &mut candidates, &mut messages);
@@ -546,6 +577,7 @@ impl Context<'_> {
         let collection = Collection {
             resources,
             edges,
+            outdated,
             kept_hosts,
             held,
             messages,

@@ -202,6 +202,8 @@ pub struct Collection {
     pub resources: Vec<Collected>,
     /// The graph edges that the collect rules declare.
     pub edges: Vec<EdgeSpec>,
+    /// The gathered resources that a kept template makes other than their rule would.
+    pub outdated: Vec<ResourceId>,
     /// The edges that follow from them.
     pub implied_edges: ImpliedEdges,
     /// The place of each rule in the graph.

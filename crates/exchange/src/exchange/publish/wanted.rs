@@ -140,6 +140,11 @@ pub fn wanted(program: &Program, me: &ThisHost, policy: &Policy) -> Vec<WantedEx
     // anything new while the policy is unreadable.
     let judge = policy.judge().unwrap_or_default();
     let vars = Vars::of_host(me);
+    let noops = program.resources.iter().map(|spec| &spec.id).filter(|id| id.kind() == "noop");
+    let noops = BTreeSet::from_iter(noops);
+    let placeholder = |resource: &ResourceSpec| {
+        (!noops.is_empty()).then(|| resource.placeholder_id()).filter(|id| noops.contains(id))
+    };
     let resources = program.resources.iter().filter(here);
     resources
         .filter_map(|resource| {
@@ -148,7 +153,10 @@ pub fn wanted(program: &Program, me: &ThisHost, policy: &Policy) -> Vec<WantedEx
                 labels: terms.labels.clone(),
                 to: terms.to.clone(),
                 life: terms.lifetime,
-                awaits: terms.when_ready.then(|| resource.id.clone()),
+                awaits: terms
+                    .when_ready
+                    .then(|| resource.id.clone())
+                    .or_else(|| placeholder(resource)),
                 ..WantedExport::plain(
                     &terms.channel,
                     resource.id.kind(),

@@ -104,26 +104,28 @@ impl Model {
         if self.open_runs.iter().any(|open_run| open_run.vertex.resource == *id) {
             return Some("another run of it is under way".into());
         }
-        if let Some(from) = self.predecessors(id).find(|from| self.may_be_refreshed(from, states)) {
-            return Some(format!("{from} may be refreshed"));
-        }
-        let bad = self
-            .predecessors(id)
-            .find(|from| !matches!(states[from], State::Ok | State::WouldChange))?;
+        let bad =
+            self.ancestor(id, &|from| !matches!(states[from], State::Ok | State::WouldChange))?;
         Some(format!("{bad} is {}", states[bad]))
     }
 
-    /// Whether this vertex may still receive a refresh from a pending or running vertex. The
-    /// refresh can arrive directly, or through a chain in which each vertex notifies the next.
-    fn may_be_refreshed(&self, id: &ResourceId, states: &States<'_>) -> bool {
-        let edges = self.graph.iter().flat_map(|graph| &graph.edges);
-        let mut notifiers = edges.filter(|((from, to), edge)| {
-            to == id && (edge.notify || self.vertices[from].spec.resource.event_is_change())
-        });
-        notifiers.any(|((from, _), _)| match states[from] {
-            State::Pending | State::Running => true,
-            State::Ok | State::WouldChange => self.may_be_refreshed(from, states),
-            State::Failed | State::Blocked => false,
+    /// Finds a vertex before this one. All edges of the model are declared, so each chain counts.
+    fn ancestor<'a>(
+        &'a self,
+        id: &'a ResourceId,
+        is_meant: &dyn Fn(&ResourceId) -> bool,
+    ) -> Option<&'a ResourceId> {
+        self.predecessors(id).find_map(|from| {
+            if is_meant(from) { Some(from) } else { self.ancestor(from, is_meant) }
+        })
+    }
+
+    /// Whether a predecessor has failed or is blocked, directly or behind finished vertices.
+    fn is_blocked(&self, id: &ResourceId, states: &States<'_>) -> bool {
+        self.predecessors(id).any(|from| match states.get(from) {
+            Some(State::Failed | State::Blocked) => true,
+            Some(State::Ok | State::WouldChange) => self.is_blocked(from, states),
+            _ => false,
         })
     }
 
@@ -137,12 +139,12 @@ impl Model {
     pub(super) fn states(&self) -> States<'_> {
         let mut states = BTreeMap::new();
         for (id, life) in &self.vertices {
-            let bad = |from| matches!(states.get(from), Some(State::Failed | State::Blocked));
+            let is_blocked = self.is_blocked(id, &states);
             let wants = life.is_dirty() || life.awaits_token.is_some();
             let state = match (life.is_running(), &life.watch, &life.last) {
                 (true, ..) => State::Running,
                 (false, Some(Err(_)), _) => State::Failed,
-                _ if wants && self.predecessors(id).any(bad) => State::Blocked,
+                _ if wants && is_blocked => State::Blocked,
                 _ if wants => State::Pending,
                 (_, _, Some(Err(_))) => State::Failed,
                 (_, _, Some(Ok(Outcome::WouldChange(_) | Outcome::NotYet(_)))) => {

@@ -338,3 +338,16 @@ fn waiting_vertex_runs_if_no_refresh_comes() {
     world.unchanged("a");
     assert_eq!(world.commands(), "run:d");
 }
+
+#[test]
+fn declared_order_holds_through_an_unchanged_vertex() {
+    let mut world = TestEngine::settled("a b c a>b b>c");
+    world.graph("a=2 b c=2 a>b b>c");
+    assert_eq!(world.state("c"), State::Pending);
+    world.fails("a");
+    assert_eq!(world.states(), "a:failed b:ok c:blocked");
+
+    world.touch("a");
+    world.finish_all();
+    assert_eq!(world.states(), "a:ok b:ok c:ok");
+}

@@ -54,7 +54,7 @@ fn site() -> Program {
             hidden,
         ],
         edges: vec![edge],
-        collect: Vec::new(),
+        ..Program::default()
     }
 }
 

@@ -107,6 +107,7 @@ pub(super) const FIELDS: &[FieldDef] = &[
     FieldDef::text("send_stdout", "like `send_output`, for `stdout`"),
     FieldDef::text("send_stderr", "like `send_output`, for `stderr`"),
     restart_lock::FIELD,
+    restart_lock::MIN_UP,
 ];
 
 /// The values that an `exec` can send to other resources.

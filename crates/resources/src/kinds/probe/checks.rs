@@ -12,7 +12,7 @@ use crate::kind::health::{Alarm, Health, Monitor, MonitorLink, Requests, Tally, 
 use crate::kind::{Context, Outcome};
 use quorate_base::spec::rule::duration;
 
-const DEFAULT_FALL: u32 = 3;
+pub(super) const DEFAULT_FALL: u32 = 3;
 const DEFAULT_RISE: u32 = 1;
 const DEFAULT_CHECK_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 const DURATION_MIN: Duration = Duration::from_millis(100);

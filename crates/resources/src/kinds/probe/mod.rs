@@ -141,6 +141,12 @@ pub fn probe_timeout(fields: Option<&Fields>) -> Duration {
     Duration::from_secs(seconds.unsigned_abs())
 }
 
+/// How many checks must fail before a probe with these fields is unhealthy.
+pub fn probe_fall(fields: &Fields) -> u32 {
+    let fall = crate::kind::fields::int(fields, "fall").and_then(|fall| fall.try_into().ok());
+    fall.unwrap_or(checks::DEFAULT_FALL)
+}
+
 fn build(_: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {
     let mut reader = Reader::new(fields);
     let target = Target::read(&mut reader);

@@ -60,6 +60,7 @@ const FIELDS: &[FieldDef] = &[
     ),
     FieldDef::flag("session", "manage a unit of the agent's own user, as `systemctl --user` does"),
     crate::kind::restart_lock::FIELD,
+    crate::kind::restart_lock::MIN_UP,
 ];
 
 const FOREIGN_FIELDS: &[(&str, &str)] = &[

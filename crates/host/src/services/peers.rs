@@ -1,0 +1,179 @@
+//! What the store says about the other hosts of a lock: how many are up, and which changes they
+//! have stopped.
+
+use std::collections::BTreeMap;
+
+use super::rules::TurnWait;
+use super::tracked::TrackedService;
+use super::view::HostView;
+use quorate_base::ident::HostName;
+use quorate_exchange::locks::{ServiceChange, ServiceStanding, Table};
+
+/// How a host of a service is, from worst to best.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum PeerState {
+    Offline,
+    Down,
+    /// It fails its probe, but no change has broken it.
+    Running,
+    Healthy,
+}
+
+pub(super) type PeerStates<'a> = BTreeMap<&'a HostName, PeerState>;
+
+pub(super) struct LockPeers<'a> {
+    pub(super) lock: &'a str,
+    table: &'a Table,
+    host: HostView<'a>,
+}
+
+impl<'a> LockPeers<'a> {
+    /// `None` until the store has been read.
+    pub(super) fn of(lock: &'a str, host: HostView<'a>) -> Option<Self> {
+        Some(LockPeers { lock, table: host.locker?.table()?, host })
+    }
+
+    /// Includes the hosts that were removed, or have lost the service.
+    fn records(&self) -> impl Iterator<Item = (&'a HostName, &'a ServiceStanding)> {
+        let hosts = self.table.standings.iter().filter(|(name, _)| *name != self.host.name);
+        let all =
+            hosts.flat_map(|(name, stored)| stored.services.iter().map(move |own| (name, own)));
+        all.filter(|(_, service)| service.lock == self.lock)
+    }
+
+    fn current(&self) -> impl Iterator<Item = (&'a HostName, &'a ServiceStanding)> {
+        let around = self.host.around;
+        self.records().filter(|(name, own)| !own.is_lost && !around.is_decommissioned(name))
+    }
+
+    fn is_offline(&self, name: &HostName) -> bool {
+        self.host.around.is_online(name) == Some(false)
+    }
+
+    /// The other hosts of the service. `None` while it is unknown which of them are online.
+    pub(super) fn states(&self, tracked: &TrackedService) -> Option<PeerStates<'a>> {
+        let around = self.host.around;
+        let mut states = PeerStates::new();
+        for (name, own) in self.current() {
+            if own.is_command != tracked.service.is_command || !own.counts() {
+                continue;
+            }
+            let state = if !around.is_online(name)? {
+                PeerState::Offline
+            } else if self.table.standings[name].revision < around.online_since(name) {
+                // It has just returned, and its service may not have.
+                PeerState::Down
+            } else if own.is_healthy {
+                PeerState::Healthy
+            } else if own.only_fails_probe {
+                PeerState::Running
+            } else {
+                PeerState::Down
+            };
+            states.entry(name).and_modify(|worst| *worst = state.min(*worst)).or_insert(state);
+        }
+        Some(states)
+    }
+
+    /// The hosts of the service that are offline, or not known to be online.
+    pub(super) fn absent(&self) -> impl Iterator<Item = &'a HostName> {
+        let members = self.current().filter(|(_, own)| !own.is_command && own.counts());
+        members.map(|(name, _)| name).filter(|name| self.host.around.is_online(name) != Some(true))
+    }
+
+    /// Whether the store says that this host has been healthy, perhaps under an earlier agent.
+    pub(super) fn include_this_host(&self) -> bool {
+        let stored = self.table.standings.get(self.host.name);
+        stored.iter().flat_map(|own| &own.services).any(|own| own.lock == self.lock && own.counts())
+    }
+
+    /// The change with which each host has last worked.
+    pub(super) fn passed(&self) -> impl Iterator<Item = &'a ServiceChange> {
+        self.current().filter_map(|(_, service)| service.passed.as_ref())
+    }
+
+    /// Whether none of them wants a change any more, because a later deploy has replaced it.
+    pub(super) fn have_left_behind(&self, change: &ServiceChange) -> bool {
+        self.passed().all(|passed| passed.is_newer_than(change))
+    }
+
+    /// Whether a rule keeps one of them from its turn.
+    pub(super) fn is_any_blocked(&self) -> bool {
+        self.current().any(|(_, service)| service.is_blocked)
+    }
+
+    fn holders(&self) -> impl Iterator<Item = &'a HostName> {
+        let others = self.table.held.iter().filter(|(name, _)| *name != self.host.name);
+        others.filter(|(_, claim)| claim.locks.contains(self.lock)).map(|(name, _)| name)
+    }
+
+    /// Whether another host takes a turn that will end by itself.
+    pub(super) fn is_turn_running(&self) -> bool {
+        self.holders().any(|holder| !self.is_offline(holder))
+    }
+
+    /// Rule 5: why `tracked` may not take this change.
+    pub(super) fn stop_of(
+        &self,
+        change: &ServiceChange,
+        tracked: &TrackedService,
+    ) -> Option<TurnWait> {
+        let may_try = || {
+            tracked.may_be_healthy(self.host) || self.passed().any(|passed| passed.is_same(change))
+        };
+        let is_over = |failed: &ServiceChange| {
+            let own = tracked.record.passed.as_ref();
+            let is_rolled_back_to = |deploy| failed.deploys.contains(&deploy);
+            own.is_some_and(|own| own.is_newer_than(failed))
+                && self.have_left_behind(failed)
+                && !self.host.around.deploy().is_some_and(is_rolled_back_to)
+        };
+
+        for (name, service) in self.records().filter(|(name, _)| !self.table.is_forgiven(name)) {
+            // A later deploy may have corrected what only that host got from the shared one.
+            let is_corrected = service.passed.as_ref().is_some_and(|own| own.is_same(change));
+            for failure in &service.failures {
+                let is_same = failure.change.has_same_definitions(change)
+                    || (failure.change.is_same(change) && !is_corrected);
+                if is_same && (failure.was_healthy || !may_try()) && !is_over(&failure.change) {
+                    let was_healthy = failure.was_healthy;
+                    return Some(TurnWait::Stopped { host: name.clone(), was_healthy });
+                }
+            }
+
+            // The hosts behind a running turn stay in the queue.
+            let is_running =
+                || self.holders().any(|holder| holder == name) && !self.is_offline(name);
+            // A host that is unhealthy after its turn waits for this one to return, and says more
+            // only then. While a third host is healthy, no probe fails for the whole cluster.
+            let awaits_this_host = || {
+                tracked.has_failed_turn()
+                    && is_corrected
+                    && tracked.is_broken(self.host)
+                    && self.current().all(|(_, other)| other.is_command || !other.is_healthy)
+            };
+            if let Some(trial) = &service.trying
+                && trial.change.is_same(change)
+                && (trial.was_healthy || !may_try())
+                && !is_over(&trial.change)
+                && !is_running()
+                && !awaits_this_host()
+            {
+                return Some(TurnWait::Unproven(name.clone()));
+            }
+        }
+        None
+    }
+
+    /// A healthy host lets the unhealthy ones in the queue go first. With `is_early`, it also gives
+    /// them time to get there, because a deploy does not reach all hosts at the same moment.
+    pub(super) fn unhealthy_host_first(&self, is_early: bool) -> Option<TurnWait> {
+        let is_queued = |name: &HostName| {
+            self.table.waiting.get(name).is_some_and(|place| place.locks.contains(self.lock))
+        };
+        let may_queue = |name: &HostName| is_early && !self.is_offline(name);
+        let unhealthy = self.current().filter(|(_, own)| !own.is_command && !own.is_healthy);
+        let first = unhealthy.map(|(name, _)| name).find(|name| is_queued(name) || may_queue(name));
+        first.cloned().map(TurnWait::UnhealthyHostFirst)
+    }
+}
