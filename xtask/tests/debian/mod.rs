@@ -17,6 +17,7 @@ mod own_service;
 mod past;
 mod pkg;
 mod puppet;
+mod quorum;
 mod restarts;
 mod restore;
 mod retries;

@@ -304,7 +304,7 @@ fn engine_replacing_a_server_in_steps_loses_no_request() {
 
 /// The first word of each cell in the book's table, by the row's first cell.
 fn table_of_the_book() -> BTreeMap<String, [bool; 3]> {
-    let page = std::fs::read_to_string(lab::paths::root().join("book/src/health.md")).unwrap();
+    let page = std::fs::read_to_string(lab::paths::root().join("book/src/kinds.md")).unwrap();
     let lines = page.lines().skip_while(|line| !line.starts_with("| You "));
     let mut table = BTreeMap::new();
     for line in lines.skip(2).take_while(|line| line.starts_with('|')) {

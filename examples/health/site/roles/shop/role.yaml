@@ -9,7 +9,6 @@ resources:
   svc:
   - name: shop
     state: running
-    lock: shop
   probe:
   - name: health
     url: http://127.0.0.1:8080/
