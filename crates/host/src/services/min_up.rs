@@ -47,11 +47,18 @@ impl TrackedService {
         // Without the store, the times are lost. All failures then seem to have begun together.
         let before = std::mem::take(&mut self.outages);
         let Some(states) = self.peer_states(host) else { return };
+        let peers = self.service.lock.as_ref().and_then(|lock| LockPeers::of(lock, host));
+        let Some(peers) = peers else { return };
         let mut others = BTreeMap::new();
         for (name, state) in states.into_iter().filter(|(_, state)| *state != PeerState::Healthy) {
             let delay = if state == PeerState::Offline { OFFLINE_DELAY } else { Duration::ZERO };
-            let times = before.others.get(name).copied();
-            others.insert(name.clone(), times.unwrap_or((now.saturating_sub(delay), now)));
+            let known = before.others.get(name).copied();
+            let (earliest, mut latest) = known.unwrap_or((now.saturating_sub(delay), now));
+            // A host counts as down for its whole turn, and may stop its service at any time in it.
+            if peers.holders().any(|holder| holder == name) && state != PeerState::Offline {
+                latest = now;
+            }
+            others.insert(name.clone(), (earliest, latest));
         }
         let is_failing = self.condition(host) != Condition::Healthy;
         let failing_since = is_failing.then(|| before.failing_since.unwrap_or(now));

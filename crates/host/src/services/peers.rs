@@ -102,7 +102,7 @@ impl<'a> LockPeers<'a> {
         self.current().any(|(_, service)| service.is_blocked)
     }
 
-    fn holders(&self) -> impl Iterator<Item = &'a HostName> {
+    pub(super) fn holders(&self) -> impl Iterator<Item = &'a HostName> {
         let others = self.table.held.iter().filter(|(name, _)| *name != self.host.name);
         others.filter(|(_, claim)| claim.locks.contains(self.lock)).map(|(name, _)| name)
     }

@@ -580,6 +580,18 @@ impl TrackedService {
         (!is_reload).then(|| TurnEffect::Open { service: self.id.clone(), probes })
     }
 
+    /// Takes back the permit of a turn whose restart has not begun, so that it needs another one.
+    pub(super) fn suspend_turn(&mut self, host: HostView<'_>) -> Option<TurnEffect> {
+        let turn = self.record.turn.as_mut().filter(|turn| turn.stage == TurnStage::Changing)?;
+        if host.engine.running().any(|vertex| vertex.resource == self.id) {
+            return None;
+        }
+        turn.stage = TurnStage::Away;
+        turn.covers_wanted = false;
+        self.is_revised = true;
+        Some(TurnEffect::Recheck { service: self.id.clone(), checks: Vec::new() })
+    }
+
     /// Lets the lock of an earlier agent stay until the service has passed its checks.
     pub(super) fn inherit_lock(&mut self) {
         if self.record.turn.is_none() {

@@ -325,6 +325,13 @@ impl Turns {
             tracked.follow_exports(gate, host);
         }
         self.plan(now, gate, host);
+
+        // Rule 3: a newer change can make a resource before the service wait. Its turn then ends.
+        for tracked in self.services.values_mut() {
+            if self.waits.keys().any(|subject| tracked.depends_on(subject)) {
+                effects.extend(tracked.suspend_turn(host));
+            }
+        }
         effects
     }
 
@@ -482,7 +489,9 @@ impl Turns {
             let is_returning =
                 tracked.stage() == Some(TurnStage::Away) && !gate.has_asked(&Subject::Maintenance);
             let waits = self.waits.keys().any(|subject| tracked.depends_on(subject));
-            if (tracked.is_in_turn() || is_returning) && !waits {
+            if tracked.stage() == Some(TurnStage::Changing)
+                || ((tracked.is_in_turn() || is_returning) && !waits)
+            {
                 locks.extend(tracked.service.lock.clone());
             }
         }
