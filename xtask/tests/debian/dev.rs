@@ -275,14 +275,13 @@ fn add_a_package_while_hosts_are_down(dev: &Dev) {
 }
 
 fn add_a_secret_and_rename_the_site(dev: &Dev) {
-    let site = "language: 3\ngraph: renamed\ngone: remove\nconfirm: true\n\
+    let site = "language: 3\ngraph: renamed\n\
         groups: {web: [web1]}\nvars: {word: null}\n\
         overrides: [{hosts: ['*'], secrets: {word: secrets/word.age}}]\n\
         resources: {file: [{name: /word, mode: '0600', content: '{{ word }}'}]}\n";
     fs::create_dir(dev.path("secrets")).unwrap();
     dev.save("secrets/word.age", "age-encryption.org/v1\n");
     dev.save("site.yaml", site);
-    dev.reports("running", "quorate undo --apply");
     dev.reports("running", "runs on web1\"");
     dev.passes("grep dummy-word /word && test ! -e /var/www/html/index.html");
 }

@@ -1,7 +1,7 @@
 # shellcheck shell=sh
 # Follows prelude.sh. Makes `apply`, `fails` and `serve` write a site, and `apply` consent to undos.
 graph() {
-    printf 'language: 2\ngraph: g\nresources:\n'
+    printf 'language: 3\ngraph: g\nresources:\n'
     printf '  %s\n' "$@"
 }
 apply() {

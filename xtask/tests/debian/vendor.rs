@@ -2,7 +2,11 @@
 
 use super::support::Nodes;
 
-const PRELUDE: &str = concat!(include_str!("prelude.sh"), include_str!("vendor/prelude.sh"));
+const PRELUDE: &str = concat!(
+    include_str!("prelude.sh"),
+    include_str!("removing.sh"),
+    include_str!("vendor/prelude.sh")
+);
 
 /// A node on which the vendor can build and sign packages of both formats.
 fn node_with(installed: &str) -> Nodes {

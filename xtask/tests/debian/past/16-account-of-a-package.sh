@@ -1,7 +1,7 @@
 # shellcheck shell=sh
 # An account and a command wait for the package above them, unless the account has a fixed ID.
 graph() {
-    printf 'language: 3\ngraph: g\nresources:\n'
+    printf 'language: 3\ngraph: g\ngone: forget\nresources:\n'
     printf '  %s\n' "$@"
 }
 mkdir -p queue/DEBIAN

@@ -1,7 +1,7 @@
 # shellcheck shell=sh disable=SC2016
 # With `once`, a user's own password stays.
 graph() {
-    printf 'language: 3\ngraph: g\nresources:\n'
+    printf 'language: 3\ngraph: g\ngone: forget\nresources:\n'
     printf '  %s\n' "$@"
 }
 first='$6$salt$first'

@@ -10,7 +10,7 @@ systemctl daemon-reload
 systemctl start acmed
 
 graph() {
-    printf 'language: 3\ngraph: g\nresources:\n'
+    printf 'language: 3\ngraph: g\ngone: forget\nresources:\n'
     printf '  %s\n' "$@"
 }
 change() {

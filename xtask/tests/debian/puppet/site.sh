@@ -3,7 +3,7 @@
 get age openssh-client
 on() { quorate exec --on "$1" -- sh -c "$2" 2>/dev/null | tail -n +2 | xargs -r; }
 is() { [ "$(on "$1" "$2")" = "$3" ]; }
-deploy() { quorate deploy --wait 300 --age-identity key "$@" s >log 2>&1; }
+deploy() { quorate deploy --confirm all --wait 300 --age-identity key "$@" s >log 2>&1; }
 m=s/puppet/modules/p
 mkdir -p s/roles/{base,middle} $m/{manifests,templates,spec}
 touch $m/spec/x
