@@ -48,10 +48,13 @@ jobs:
         if: env.PUBLISHES == 'true'
         run: cargo xtask book build --require-provenance --out "$RUNNER_TEMP/site"
       - name: Check the manual for authors
-        run: cargo xtask book --book book/authors check --keep-going ${UPDATE:+"$UPDATE"}
+        uses: ./
+        with:
+          book: book/authors
+          update: ${{ inputs.update || false }}
       - name: Build the manual for authors
         if: env.PUBLISHES == 'true'
-        run: cargo xtask book --book book/authors build --require-provenance --out "$RUNNER_TEMP/site/authors"
+        run: quorate-book --book book/authors build --require-provenance --out "$RUNNER_TEMP/site/authors"
       - uses: actions/upload-pages-artifact@v5
         if: env.PUBLISHES == 'true'
         with:

@@ -7,7 +7,7 @@ use clap::Subcommand;
 
 use chapters::commands::check;
 use chapters::commands::select::{self, Options};
-use chapters::document::block::Place;
+use chapters::document::block::{Action, Place, Shown};
 use chapters::project::{Page, Project, examples};
 use lab::cluster::{Example, Placed};
 use lab::paths::Exit;
@@ -73,19 +73,17 @@ pub(crate) fn described(name: &str) -> anyhow::Result<Example> {
         return Err(absent(name, &known));
     }
     let chapter = examples::load(&project, name)?.chapter;
-    let lines = &chapter.source.lines;
     let mut files: Vec<Placed> = Vec::new();
     for block in &chapter.blocks {
         // A command on a node may create what a later file replaces.
         let is_step = !files.is_empty() || block.place != Place::Host;
-        if block.language == "console" && !block.hide && is_step {
+        if matches!(block.action, Action::Console(_)) && !block.hide && is_step {
             break;
         }
-        let head = lines.get(block.span.0).map_or("", String::as_str);
-        if let (Some(path), Some(to)) = (attribute(head, "file"), attribute(head, "to")) {
-            let nodes = attribute(head, "node").filter(|nodes| *nodes != "all");
-            let nodes = nodes.iter().flat_map(|nodes| nodes.split(',')).map(str::to_owned);
-            files.push(Placed { path: path.to_owned(), nodes: nodes.collect(), to: to.to_owned() });
+        if let Action::File(Shown { path, to: Some(to), .. }) = &block.action {
+            let nodes =
+                if let Place::Nodes(nodes) = &block.place { nodes.clone() } else { Vec::new() };
+            files.push(Placed { path: path.clone(), nodes, to: to.clone() });
         }
     }
     let (nodes, voters) = (chapter.header.nodes, chapter.header.voters);
@@ -99,13 +97,6 @@ pub(crate) fn described(name: &str) -> anyhow::Result<Example> {
         is_internal: chapter.header.is_internal,
         files,
     })
-}
-
-/// Returns the value of `name=value` in the opening line of a Markdown code block. The line must
-/// have been validated already.
-fn attribute<'a>(fence: &'a str, name: &str) -> Option<&'a str> {
-    let words = fence.split(['{', '}', ' ']);
-    words.filter_map(|word| word.split_once('=')).find(|(key, _)| *key == name).map(|(_, v)| v)
 }
 
 #[cfg(test)]

@@ -18,7 +18,7 @@ use std::process::ExitCode;
 use chapters::commands::accept::{self, Manner};
 use chapters::commands::build::{self, Build};
 use chapters::commands::select::{self, Selection};
-use chapters::commands::{check, draft, list, shell, write};
+use chapters::commands::{check, convert, draft, list, shell, write};
 use chapters::project::{Overrides, Project, documents};
 use clap::{Parser, Subcommand};
 use lab::paths::{self, Exit};
@@ -85,6 +85,8 @@ enum Verb {
     },
     /// Propose the comments that make an existing Markdown file testable
     Draft(draft::Args),
+    /// Rewrite chapters whose options stand in braces, and migrate their records
+    Convert(convert::Args),
     /// Run the chapters or Markdown files on new nodes, and compare their output with the text
     Check(Selection),
     /// Run the chapters, show how their output has changed, and record it if you confirm
@@ -178,6 +180,7 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Verb::Write { page: Some(page), .. } => write::run(&open(&[page])?, &|| Ok(())),
         Verb::Write { serve, .. } | Verb::Serve { serve, live: true } => write(&project()?, &serve),
         Verb::Draft(args) => draft::run(&open(&args.paths)?, &args),
+        Verb::Convert(args) => convert::run(&args, &project),
         Verb::Check(Selection { paths, options }) => {
             let project = open(&paths)?;
             let chosen = select::chosen(&select::pages(&project, &[])?, &options)?;

@@ -38,9 +38,7 @@ pub(crate) fn build(project: &Project, texts: Option<Texts>, out: &Path) -> anyh
     }
     config.build.build_dir = out.to_owned();
     config.build.create_missing = false;
-    if !project.allows_plugins() {
-        check_plugins(&config)?;
-    }
+    check_plugins(&config)?;
     check_paths(project, &config)?;
     let has_links = config.build.use_default_preprocessors
         || config.preprocessors::<serde_json::Value>()?.contains_key(LinkPreprocessor::NAME);

@@ -22,6 +22,8 @@ const FILES: [(&str, &str); 5] = [
     (WEEKLY_WORKFLOW, include_str!("../template/publish-weekly.yml")),
 ];
 
+/// How the workflow names the action, until its repository is known.
+const ACTION: &str = "OWNER/quorate@COMMIT";
 const WORKFLOW: &str = "publish.yml";
 const WEEKLY_WORKFLOW: &str = "publish-weekly.yml";
 
@@ -37,22 +39,22 @@ pub(crate) fn run(directory: &Path) -> anyhow::Result<ExitCode> {
     let repository = full.ancestors().find(|folder| folder.join(".git").exists());
     let inside = repository.and_then(|root| full.strip_prefix(root).ok()).unwrap_or(Path::new(""));
     let source = ProgramSource::find();
-    let (address, commit) = source.as_ref().map_or(("", ""), |it| (&it.address, &it.commit));
+    let action = source.as_ref().and_then(ProgramSource::action);
     for (path, text) in FILES {
         let text = text.replace("BOOK_DIRECTORY", &Path::new(".").join(inside).to_string_lossy());
-        let text = text.replace("ADDRESS_OF_QUORATE", address).replace("COMMIT_OF_QUORATE", commit);
+        let text = text.replace(ACTION, action.as_deref().unwrap_or(ACTION));
         fs::write(full.join(path), text).with_context(|| format!("cannot write {path}"))?;
     }
     let ui = Ui::new(false, false);
     ui.line("made", &FILES.map(|(path, _)| path).join(", "));
     let both = format!("{WORKFLOW} and {WEEKLY_WORKFLOW}");
     ui.line("publish", &format!("move {both} to .github/workflows/ in your repository"));
-    if !source.as_ref().is_some_and(ProgramSource::is_remote) {
+    if action.is_none() {
         let why = match source {
-            Some(ProgramSource { address, .. }) => format!("GitHub cannot reach {address}"),
+            Some(ProgramSource { address, .. }) => format!("{address} is not on GitHub"),
             None => "the source of this program is unknown".to_owned(),
         };
-        let next = "set SOURCE and VERSION to a public clone of quorate, and one of its commits";
+        let next = format!("replace {ACTION} with a public clone of quorate, and its commit");
         ui.line("", &format!("{why}; in {WORKFLOW}, {next}"));
     }
 

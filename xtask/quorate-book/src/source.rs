@@ -29,9 +29,10 @@ impl ProgramSource {
         }
     }
 
-    /// Whether another machine can reach the address.
-    pub(crate) fn is_remote(&self) -> bool {
-        !self.address.starts_with("file://")
+    /// The action of this version, as a workflow names it. `None` if it is not on GitHub.
+    pub(crate) fn action(&self) -> Option<String> {
+        let address = web_address(&self.address)?;
+        Some(format!("{}@{}", address.strip_prefix("https://github.com/")?, self.commit))
     }
 
     /// Reads a text like `https://host/path?tag=v1#COMMIT`.

@@ -1,10 +1,11 @@
-# Shows once a week whether the book still fits today's packages.
+# Shows whether the book still fits today's packages.
 # After 60 days without a commit, GitHub turns off each workflow with a schedule. So the schedule has this file to itself.
 name: book, weekly
 
 on:
   schedule:
-    - cron: "17 4 * * 1"
+    # Twice a week, because GitHub drops the saved nodes after seven days without use.
+    - cron: "17 4 * * 1,4"
   workflow_dispatch:
 
 permissions:

@@ -14,7 +14,7 @@ use std::process::{Command, ExitCode};
 use anyhow::Context as _;
 use chapters::commands::accept::{self, Manner};
 use chapters::commands::select::{self, Selection};
-use chapters::commands::{build, check, draft, list, shell};
+use chapters::commands::{build, check, convert, draft, list, shell};
 use chapters::document::problem;
 use chapters::project::{Overrides, Page, Project, examples};
 use clap::Subcommand;
@@ -90,6 +90,8 @@ enum Verb {
     },
     /// Propose the comments that make an existing Markdown file testable
     Draft(draft::Args),
+    /// Rewrite chapters whose options stand in braces, and migrate their records
+    Convert(convert::Args),
     /// Run a chapter or a Markdown file, and then open a shell on one of its nodes
     Shell(shell::Args),
     /// Read a book or Markdown files in a browser, and run their commands with a click
@@ -159,6 +161,7 @@ pub(crate) fn run(args: Args, program: &clap::Command) -> anyhow::Result<ExitCod
         Verb::List { paths, json } => list::run(open(&paths)?, json),
         Verb::Tour(tour) => viewer::tour::run(open(&tour.paths)?, &tour, args.allow_systemd),
         Verb::Shell(args) => shell::run(&open(&args.paths())?, &args),
+        Verb::Convert(args) => convert::run(&args, &|| open(&[])),
         Verb::Draft(args) => draft::run(&open(&args.paths)?, &args),
         Verb::Build(_) | Verb::Serve { .. } | Verb::Write { .. } | Verb::Preprocess { .. } => {
             let mut command = Command::new(build_program()?);

@@ -140,7 +140,7 @@ pub(crate) fn check(chapter: &Chapter, programs: &Programs) -> Vec<Problem> {
 
 /// All inline code spans in the chapter's prose, each with its file and line.
 fn codes(chapter: &Chapter) -> Vec<(At, String)> {
-    let text: String = chapter.source.lines.iter().flat_map(|line| [line.as_str(), "\n"]).collect();
+    let text = chapter.prose().join("\n");
     spans(&text).map(|(line, code)| (chapter.source.at(line), code)).collect()
 }
 
@@ -170,9 +170,12 @@ mod tests {
     use chapters::project::{Project, documents};
 
     fn chapter(text: &str) -> Result<Chapter, Vec<Problem>> {
-        let read = |_: &str| Ok(format!("<!-- quorate: nodes = 3 -->\n{text}"));
-        let source = chapters::document::source::load("c.md", &read).unwrap();
-        chapters::document::chapter("c", source, &toml::Table::new())
+        let text = format!("<!-- quorate: nodes = 3 -->\n{text}");
+        chapters::document::marks::read(
+            "c.md",
+            &text,
+            &|_| Err(std::io::ErrorKind::NotFound.into()),
+        )
     }
 
     const COMPLETIONS: &str = r#"
@@ -260,9 +263,7 @@ mod tests {
             let chapter = chapter(&format!("# T\n\n{text}\n")).expect("a chapter");
             check(&chapter, &programs()).iter().map(ToString::to_string).collect()
         };
-        let fence = |command: &str| {
-            format!("`--no-wait` is of\n\n```console {{node=h1 id=a}}\n$ {command}\n```")
-        };
+        let fence = |command: &str| format!("`--no-wait` is of\n\n```console\n$ {command}\n```");
         for text in [
             "`quorate cluster size 3`: `--no-wait` does not wait",
             "`cargo xtask cluster gc` has `--no-wait=x`, and `size` is a word",

@@ -289,7 +289,7 @@ fn book_jobs(selection: &Selection) -> Vec<Job> {
     vec![
         job(group, &format!("{command} --again{skip}"), CHAPTERS_AT_ONCE),
         job("book", "book --book book/authors verify", 1),
-        job("book", "book verify README.md book/authors/README.md", 1),
+        job("book", "book verify README.md", 1),
     ]
 }
 

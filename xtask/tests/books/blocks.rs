@@ -5,14 +5,14 @@ use crate::books::support::{Book, assert_has};
 #[test]
 #[ignore = "needs a container engine"]
 fn engine_directory_and_variables_last_until_a_restart() {
-    let body = r#"```console
+    let body = r#"<!-- quorate: run exit=0,0,0,0,1,0,0 -->
+```console
 $ cd /etc && export A='x  y' && B=local
 $ greet() { echo "$A $B $PWD"; }
 $ greet
 x  y local /etc
 $ sleep 600 &
 $ false
-? 1
 $ echo $?
 1
 $ cat <<'END'
@@ -24,17 +24,22 @@ $A
 ```
 ```console
 $ echo "$A,$B,$PWD"
-x  y,,/etc
+x  y,local,/etc
 ```
-```console {bg=loop}
+<!-- quorate: run bg=loop -->
+```console
 $ sh -c 'trap "echo bye; exit" INT; echo up; while :; do sleep 1; done'
 up
 ```
-```console {stop=loop}
+<!-- quorate: stop loop -->
+<!-- quorate: output -->
+```text
+bye
+```
+<!-- quorate: expect
 [..]bye
-```
-```text {event="restart h1"}
-```
+-->
+<!-- quorate: event restart h1 -->
 ```console
 $ echo "$A,$PWD"
 ,/root
@@ -42,8 +47,7 @@ $ echo "$A,$PWD"
 "#;
     let book = Book::new("shell", "nodes = 1", body);
     book.run("accept --yes", 0);
-    let without_ids = regex::Regex::new(r" \{id=[\w-]+\}| id=[\w-]+").unwrap();
-    assert_has(&without_ids.replace_all(&book.read(&book.file()), ""), &[body]);
+    assert_has(&book.read(&book.file()), &[body]);
     assert_has(&book.page(), &["data-commands=\"cd /etc"]);
 }
 
@@ -53,7 +57,7 @@ fn engine_failed_commands_are_reported_with_their_line_and_a_hint() {
     let book = Book::new("failing", "nodes = 1", "");
     for (command, expected) in [
         ("exit 3", "ended the shell with exit code 3"),
-        ("echo 'open", "unexpected EOF"),
+        ("echo 'open", "the command is not complete"),
         ("jq .", "`jq` is not on this node; add its package to `packages`"),
         ("systemctl status", "add `systemd = true`"),
         ("echo why; false\n...", "why"),
@@ -61,7 +65,8 @@ fn engine_failed_commands_are_reported_with_their_line_and_a_hint() {
         book.set("nodes = 1", &format!("```console\n$ true\n$ {command}\n```\n"));
         assert_has(&book.run("accept --yes", 1), &["src/failing.md:5", expected]);
     }
-    book.set("nodes = 1", "```console {bg=a timeout=5s}\n$ seq 771 773; sleep 60\n...\nup\n```\n");
+    let block = "```console\n$ seq 771 773; sleep 60\n...\nup\n```\n";
+    book.set("nodes = 1", &format!("<!-- quorate: run bg=a timeout=5s -->\n{block}"));
     assert_has(&book.run("accept --yes", 1), &["did not appear within 5s", " 772\n"]);
     assert_eq!(book.containers(), "");
 }
@@ -73,7 +78,7 @@ fn engine_values_that_differ_pass_after_one_accept_and_are_shown() {
                 ```console\n$ echo checked; echo un''read\nchecked\n...\n```\n";
     let book = Book::new("values", "nodes = 1", body);
     book.run("accept --yes", 0);
-    assert_has(&book.read(&book.file()), &["at [..] pid [..] dice [..]\n[TIME]\n"]);
+    assert_has(&book.read(&book.file()), &["expect\nat [..] pid [..] dice [..]\n-->"]);
     let record = book.read("verified/values.json");
     book.run("check --no-cache --repeat 3", 0);
     book.run("accept --yes", 0);
@@ -89,7 +94,7 @@ fn engine_values_that_differ_pass_after_one_accept_and_are_shown() {
 #[test]
 #[ignore = "needs a container engine"]
 fn engine_refused_accept_keeps_the_record() {
-    let body = "```console {id=a}\n$ true\n```\n```console {id=b}\n$ test 1\n```\n";
+    let body = "```console\n$ true\n```\n```console\n$ test 1\n```\n";
     let book = Book::new("refused", "nodes = 1", body);
     book.run("accept --yes", 0);
     book.set("nodes = 1", &body.replace("test 1", "false"));
@@ -101,6 +106,6 @@ fn engine_refused_accept_keeps_the_record() {
 #[test]
 #[ignore = "needs a container engine"]
 fn engine_shell_on_a_node_that_is_off_is_rejected() {
-    let book = Book::new("off", "nodes = 1", "```text {event=\"kill h1\"}\n```\n");
+    let book = Book::new("off", "nodes = 1", "<!-- quorate: event kill h1 -->\n");
     assert_has(&book.run("shell h1", 2), &["`h1` is off since src/off.md:3", "--at ID"]);
 }

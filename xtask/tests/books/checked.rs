@@ -9,7 +9,7 @@ const COMMIT: &str =
 
 const PAGE: &str = "\
 # Shop
-<!-- quorate: nodes = ['web', 'db'], strict = true -->
+<!-- quorate: nodes = ['web', 'db'] -->
 
 <!-- quorate: run node=db -->
 ```console
@@ -125,7 +125,7 @@ fn engine_page_has_files_pictures_and_provenance() {
 
     book.write("src/shop.conf", "name = shop\nport = 81\n");
     assert_has(&book.page(), &["not drawn yet", "They were not checked"]);
-    assert_has(&book.run("check", 1), &["figures.md:5", "differs from line 2 of shop.conf"]);
+    assert_has(&book.run("check", 1), &["figures.md:5", "differs from line 2 of src/shop.conf"]);
 }
 
 #[test]

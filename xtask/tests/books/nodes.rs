@@ -98,21 +98,21 @@ fn engine_net_admin_needs_consent_and_cuts_stop_multicast() {
 #[test]
 #[ignore = "needs a container engine"]
 fn engine_root_has_usual_rights_and_files_arrive_unchanged() {
-    let body = "```text {file=bytes to=/srv/bytes mode=750 owner=nobody hide}\n```\n\
+    let body = "<!-- quorate: file=bytes to=/srv/bytes mode=750 owner=nobody hide -->\n\
         ```console\n$ stat -c '%a %U' /srv/bytes\n750 nobody\n\
         $ sha256sum </srv/bytes | cut -c -16\n\
         40aff2e9d2d8922e\n$ sudo -u nobody id -un\nnobody\n$ ping -c 1 db >/dev/null\n```\n\
-        ```text {event=\"partition web --from db\"}\n```\n\
-        ```console {exit=any}\n$ ping -c 1 -W 1 db >/dev/null 2>&1 || echo cut\ncut\n```\n\
-        ```diagram {picture}\n$ hostname | tr a-z A-Z\nweb -> db\n```\n";
+        <!-- quorate: event partition web --from db -->\n\
+        ```console\n$ ping -c 1 -W 1 db >/dev/null 2>&1 || echo cut\ncut\n```\n\
+        <!-- quorate: picture\n$ hostname | tr a-z A-Z\nweb -> db\n-->\n";
     let book = Book::new("rights", "nodes = ['web', 'db']", body);
-    book.write("bytes", (0..=255).collect::<Vec<u8>>());
+    book.write("src/bytes", (0..=255).collect::<Vec<u8>>());
     book.run("accept --yes", 0);
     assert_has(&book.read(&book.file()), &["750 nobody\n", "40aff2e9d2d8922e\n", "\ncut\n"]);
     assert_has(&book.page(), &[">WEB<", ">DB<"]);
 
-    std::fs::remove_file(book.path("bytes")).unwrap();
-    std::os::unix::fs::symlink("/etc/passwd", book.path("bytes")).unwrap();
+    std::fs::remove_file(book.path("src/bytes")).unwrap();
+    std::os::unix::fs::symlink("/etc/passwd", book.path("src/bytes")).unwrap();
     assert_has(&book.run("check", 1), &["src/rights.md:3", "bytes leads out of"]);
 }
 
@@ -132,9 +132,9 @@ fn engine_changed_package_image_or_file_is_checked_again() {
     const FILE: &str = "echo $WORD >word";
     let tag = format!("quorate-test-book:{}", std::process::id());
     let show = "```console\n$ cat /srv/word\nold\n```\n";
-    let copy = format!("```text {{file=word to=/srv/word}}\n```\n{show}");
+    let copy = format!("<!-- quorate: file=../word to=/srv/word hide -->\n{show}");
     for (header, body, make) in [
-        ("packages = ['app.deb']".to_owned(), show, PACK),
+        ("packages = ['../app.deb']".to_owned(), show, PACK),
         (format!("image = '{tag}'"), show, IMAGE),
         ("nodes = 1".to_owned(), &copy, FILE),
     ] {
@@ -160,13 +160,15 @@ fn engine_misspelt_package_is_reported_with_the_header() {
 #[test]
 #[ignore = "needs a container engine"]
 fn engine_systemd_needs_consent_and_starts_services_after_a_power_cut() {
-    let body = "```ini {file=app.service to=/etc/systemd/system/app.service}\n```\n\
-        ```console {timeout=60s}\n$ systemctl --quiet enable --now app && sync -f /etc\n```\n\
-        ```text {event=\"kill h1\"}\n```\n```text {event=\"start h1\"}\n```\n\
-        ```console {eventually=60s}\n$ systemctl is-active app\nactive\n```\n";
+    let body = "<!-- quorate: file=app.service to=/etc/systemd/system/app.service hide -->\n\
+        <!-- quorate: run timeout=60s -->\n\
+        ```console\n$ systemctl --quiet enable --now app && sync -f /etc\n```\n\
+        <!-- quorate: event kill h1 -->\n<!-- quorate: event start h1 -->\n\
+        <!-- quorate: run eventually=60s -->\n\
+        ```console\n$ systemctl is-active app\nactive\n```\n";
     let book = Book::new("systemd", "systemd = true, timeout = '4m'", body);
     book.write(
-        "app.service",
+        "src/app.service",
         "[Service]\nExecStart=sleep infinity\n[Install]\nWantedBy=multi-user.target\n",
     );
     let refused = book.shell("quorate-book accept --yes").output().unwrap();

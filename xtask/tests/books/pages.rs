@@ -14,6 +14,7 @@ fn project(text: &str) -> Book {
 /// Checks that exactly the lines with the word "wrong" get a warning. Returns the output.
 fn assert_warns_at_wrong_lines(project: &Book) -> String {
     let text = project.read("p.md");
+    project.write(".quorate-book.toml", "strict = false\n");
     let said = project.run("check --allow-systemd p.md", 0);
     let marked = (1..).zip(text.lines()).filter(|(_, line)| line.contains("wrong"));
     let expected = Vec::from_iter(marked.map(|(number, _)| format!("warning: p.md:{number}:")));
@@ -41,11 +42,14 @@ fn engine_page_runs_in_place_and_gets_only_real_output() {
     assert_eq!(project.read("p.md"), text);
     assert_eq!(std::fs::read_dir(project.path("")).unwrap().count(), 3);
 
-    for (word, advice) in [(" prompt='sum> '", "prompt="), (" vary='pid \\d+'", "write `[..]`")] {
-        project.write("p.md", text.replace(word, ""));
-        assert_has(&project.run("accept --yes p.md", 1), &[advice]);
-        assert_eq!(project.read("p.md"), text.replace(word, ""));
-    }
+    let without_prompt = text.replace(" prompt='sum> '", "");
+    project.write("p.md", &without_prompt);
+    assert_has(&project.run("accept --yes p.md", 1), &["prompt="]);
+    assert_eq!(project.read("p.md"), without_prompt);
+
+    project.write("p.md", text.replace(" vary='pid \\d+'", ""));
+    project.run("accept --yes p.md", 0);
+    assert_has(&project.read("p.md"), &["> <!-- quorate: expect [\"total 5, pid [..]\"] -->"]);
 }
 
 #[test]
@@ -66,7 +70,7 @@ fn engine_failure_in_a_page_has_its_line() {
 
 #[test]
 #[ignore = "needs a container engine"]
-fn engine_finding_is_a_warning_unless_the_check_is_strict() {
+fn engine_finding_is_only_a_warning_with_strict_off() {
     let project = project(include_str!("pages/findings.md"));
     assert_warns_at_wrong_lines(&project);
     assert_has(&project.run("check --strict p.md", 1), &["drift  p.md:7 ", "exit code 1"]);
@@ -166,11 +170,10 @@ fn engine_draft_and_list_need_no_header() {
 fn engine_paths_that_cannot_run_are_refused() {
     let book = Book::new("paths", "nodes = 1", "```console\n$ true\n```\n");
     book.write("p.md", "# No header\n");
+    book.write("docs/p.md", "# No header\n");
     for (arguments, code, expected) in [
         ("p.md", 1, "p.md:1: the page has no header"),
-        (".", 1, "nothing would run"),
-        ("src", 1, "left out: src belongs to a book"),
-        ("src/paths.md", 2, "belongs to a book"),
+        ("docs", 1, "nothing would run"),
         ("p.md --book .", 2, "--book"),
         ("p.md --chapter paths", 2, "--chapter"),
         ("q.md", 4, "q.md does not exist"),
@@ -195,7 +198,7 @@ fn engine_ordinary_mdbook_is_adopted_and_published() {
     book.write("src/a.md", "# A\n\n```sh\necho $TEA costs 4\n```\n");
     assert_has(&book.run("check", 1), &["`quorate-book draft src`"]);
 
-    book.write("book.toml", "[preprocessor.quorate]\nmarks = true\n");
+    book.write("book.toml", "[preprocessor.quorate]\n");
     book.write(".quorate-book.toml", "setup = 'TEA=assam'\n");
     book.run("draft --write src", 0);
     book.run("accept --hidden --yes src", 0);
@@ -225,7 +228,7 @@ mod long {
     #[test]
     #[ignore = "needs a container engine"]
     fn engine_accept_fails_if_a_strict_check_would() {
-        let text = "<!-- quorate: strict = true -->\n```sh\nbusybox httpd\ncurl -s h1/none\n```\n";
+        let text = "<!-- quorate: -->\n```sh\nbusybox httpd\ncurl -s h1/none\n```\n";
         let project = project(text);
         assert_has(&project.run("accept --hidden --yes p.md", 1), &["still fails", "status 404"]);
         assert_eq!(project.read("p.md"), text);
@@ -247,10 +250,6 @@ fn engine_wait_repeats_only_the_last_command() {
     let block = "$ mkdir once; file=once/count\n$ echo >>$file; wc -l <$file\n3\n```\n";
     let page = format!("<!-- quorate: -->\n<!-- quorate: run wait=60 -->\n```console\n{block}");
     project(&page).run("check p.md", 0);
-
-    let book = Book::new("wait", "nodes = 1", &format!("```console {{wait=60}}\n{block}"));
-    book.run("accept --yes", 0);
-    assert_has(&book.read(&book.file()), &[block]);
 }
 
 // tier: long

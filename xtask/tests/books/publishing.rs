@@ -12,12 +12,15 @@ fn engine_new_book_passes_the_lines_of_its_workflow() {
     run(&mut book.shell("git add . && git -c user.name=a -c user.email=a@b commit -qm a"), 0);
     let workflow = book.read("docs/publish.yml");
     assert_has(&workflow, &["BOOK: \"./docs\"", "default_branch"]);
-    assert!(!workflow.contains("schedule:") && !workflow.contains("_OF_QUORATE"), "{workflow}");
+    assert!(!workflow.contains("schedule:") && !workflow.contains("BOOK_DIRECTORY"), "{workflow}");
     assert_has(&book.read("docs/publish-weekly.yml"), &["schedule:", "workflows/publish.yml"]);
-    let lines = workflow.lines().filter_map(|line| line.trim().strip_prefix("run: quorate-book "));
-    let [check, build] = lines.collect::<Vec<_>>()[..] else { panic!("{workflow}") };
+    let build = workflow.lines().find_map(|line| line.trim().strip_prefix("run: quorate-book "));
+    let action = include_str!("../../../action.yml");
+    let check = action.lines().find_map(|line| line.trim().strip_prefix("run: quorate-book "));
+    let (check, build) = (check.unwrap(), build.unwrap());
     let step = |line: &str, code| {
         let mut command = book.shell(&format!("quorate-book {line}"));
+        command.env("ARGUMENTS", "--junit ../book.xml");
         run(command.env("BOOK", "./docs").env("RUNNER_TEMP", book.path("..")), code)
     };
     step(build, 1);
@@ -40,11 +43,16 @@ fn engine_new_book_passes_the_lines_of_its_workflow() {
 #[ignore = "needs a container engine"]
 fn engine_stored_records_of_both_formats_build() {
     let book = Book::empty("stored");
-    let root = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
-    book.run(&format!("--book '{root}/xtask/tests/books/stored' build --out two"), 0);
-    assert_has(&book.read("two/stored.html"), &["web, db", "[TOKEN]", "<svg"]);
-    book.run(&format!("--book '{root}/book/sample' build --out one"), 0);
-    assert_has(&book.read("one/hello.html"), &["hello.yaml: ok"]);
+    let stored = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/books/stored");
+    // The paths of version 1 begin with the name of the book's directory.
+    run(&mut book.shell(&format!("cp -r '{stored}'/version-? .; mv version-1 sample")), 0);
+    for version in ["sample", "version-2"] {
+        assert_has(&book.run(&format!("--book {version} build --out site"), 1), &["convert"]);
+        book.run(&format!("--book {version} convert"), 0);
+        book.run(&format!("--book {version} build --out site-of-{version}"), 0);
+    }
+    assert_has(&book.read("site-of-version-2/stored.html"), &["web, db", "[TOKEN]", "<svg"]);
+    assert_has(&book.read("site-of-sample/hello.html"), &["hello.yaml: ok"]);
 }
 
 #[test]

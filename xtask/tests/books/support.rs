@@ -12,7 +12,7 @@ pub(crate) const XTASK: &str = env!("CARGO_BIN_EXE_xtask");
 pub(crate) static PROGRAM: LazyLock<PathBuf> =
     LazyLock::new(|| lab::cargo::build("quorate-book", &["--workspace", "--quiet"]).unwrap());
 
-/// A book of version 2.
+/// A book with one chapter.
 pub(crate) struct Book {
     parent: tempfile::TempDir,
     /// The name of its only chapter. The names of its containers start with it.
@@ -30,7 +30,7 @@ impl Book {
     /// A book whose chapter has the keys `header` in line 1, and `body` from line 3.
     pub(crate) fn new(name: &'static str, header: &str, body: &str) -> Book {
         let book = Book::empty(name);
-        book.write("book.toml", "[preprocessor.quorate]\nlanguage = 2\n");
+        book.write("book.toml", "[preprocessor.quorate]\n");
         book.write("src/SUMMARY.md", format!("- [A](./{name}.md)\n"));
         book.set(header, body);
         book

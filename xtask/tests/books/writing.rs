@@ -34,13 +34,14 @@ fn on_node(book: &Book, command: &str) -> bool {
 #[test]
 #[ignore = "needs a container engine"]
 fn engine_write_fills_new_blocks_and_keeps_text_that_changed_meanwhile() {
-    let book = Book::new("writing", "nodes = 1", "```console\n$ expr 6 '*' 7\n```\n");
+    let book = Book::new("writing", "nodes = 1", "```console\n$ true\n```\n");
+    book.run("accept --yes", 0);
+    book.set("nodes = 1", "```console\n$ expr 6 '*' 7\n```\n");
     let text = || book.read(&book.file());
     let running = Running::start(&book, "write --addr 127.0.0.1:0");
     wait_for("the first output", || text().contains("\n42\n"));
-    assert_has(&text(), &["```console {id=writing-1}\n"]);
 
-    let slow = "```console {timeout=80s}\n\
+    let slow = "<!-- quorate: run timeout=80s -->\n```console\n\
                 $ touch begun; until [ -e go ]; do sleep 0.1; done; expr 40 + 3\n```\n";
     book.write(&book.file(), text() + slow);
     wait_for("the slow block", || on_node(&book, "test -e /root/begun"));
@@ -58,7 +59,7 @@ fn engine_write_fills_new_blocks_and_keeps_text_that_changed_meanwhile() {
 #[test]
 #[ignore = "needs a container engine"]
 fn engine_interrupted_run_leaves_no_container() {
-    let body = "```console {timeout=80s}\n$ touch begun; sleep 80\n```\n";
+    let body = "<!-- quorate: run timeout=80s -->\n```console\n$ touch begun; sleep 80\n```\n";
     let book = Book::new("stopped", "nodes = 1", body);
     let running = Running::start(&book, "accept --yes");
     wait_for("the block", || on_node(&book, "test -e /root/begun"));

@@ -15,19 +15,22 @@ use super::{ask, need_engine};
 
 /// A chapter with three blocks. The first block fails if it runs twice. The test edits the second
 /// block. The third block removes the directory that the other two use.
-const CHAPTER: &str = r#"<!-- quorate: language = 1, nodes = 1, agent = "manual" -->
+const CHAPTER: &str = r#"<!-- quorate: nodes = 1, agent = "manual" -->
 # Served
 
-```console {node=h1 id=served-made}
+<!-- quorate: run id=served-made -->
+```console
 $ mkdir once
 ```
 
-```console {node=h1 id=served-look}
+<!-- quorate: run id=served-look -->
+```console
 $ ls -d once
 once
 ```
 
-```console {node=h1 id=served-gone}
+<!-- quorate: run id=served-gone -->
+```console
 $ rmdir once
 ```
 "#;

@@ -10,7 +10,7 @@ use super::parallel;
 use super::report::{self, note};
 use super::select::{self, Options};
 use super::trial::{self, Trial};
-use crate::document::{Chapter, Making, edit, printable, problem};
+use crate::document::{Action, Chapter, Making, edit, printable, problem};
 use crate::judge::accept::{self, hidden, renew};
 use crate::judge::{Policy, Stop, compare};
 use crate::project::{Page, Project, documents, examples, git, inputs, records};
@@ -38,8 +38,7 @@ pub struct Manner {
     /// that the pages show
     #[arg(long)]
     pub fresh: bool,
-    /// Also record the output of blocks that show none, in comments that readers do not see. This
-    /// does not apply to chapters whose options stand in braces
+    /// Also record the output of blocks that show none, in comments that readers do not see
     #[arg(long)]
     pub hidden: bool,
 }
@@ -55,8 +54,11 @@ impl Manner {
 /// record file.
 pub fn run(project: &Project, options: &Options, manner: Manner) -> anyhow::Result<ExitCode> {
     let mut pages = select::chosen(&select::pages(project, &options.chapter)?, options)?;
-    if manner.hidden {
-        pages.iter_mut().for_each(|page| hidden::collect(&mut page.chapter));
+    for Page { chapter, .. } in &mut pages {
+        chapter.is_recorded |= project.is_book() && chapter.header.making != Making::Nothing;
+        if manner.hidden {
+            hidden::collect(chapter);
+        }
     }
     for folder in examples::FOLDERS {
         if !manner.yes && project.is_own() && git::changed(project, folder) == Some(true) {
@@ -85,9 +87,12 @@ fn accept_page(
     manner: Manner,
     writing: &Mutex<()>,
 ) -> anyhow::Result<bool> {
+    let mut page = page.clone();
+    let record = records::read_for(project, &page.chapter).unwrap_or_default();
+    let new = accept::collect_new(&mut page.chapter, &record);
     let chapter = &page.chapter;
     let files = inputs::files(project, chapter);
-    let Trial { observed, warnings, .. } = observe(project, page, options, manner)?;
+    let Trial { observed, warnings, .. } = observe(project, &page, options, manner, new)?;
     let is_strict = project.overrides.is_strict(chapter);
     // The new output may have settled a finding.
     let needs_check = is_strict && !warnings.is_empty();
@@ -98,9 +103,6 @@ fn accept_page(
     let alone = writing.lock().unwrap_or_else(PoisonError::into_inner);
     let accepted = save(project, chapter, observed, &files, manner)?;
     let Some(Accepted { page, is_whole: true }) = accepted else { return Ok(false) };
-    if chapter.header.dialect.is_recorded && !write_plain(project, &page.chapter, manner)? {
-        return Ok(false);
-    }
     drop(alone);
     if !needs_check {
         return Ok(true);
@@ -121,13 +123,12 @@ fn observe(
     page: &Page,
     options: &Options,
     manner: Manner,
+    new: BTreeSet<usize>,
 ) -> anyhow::Result<Trial> {
     let chapter = &page.chapter;
-    let stop = if chapter.header.dialect.stops_at_failure { Stop::AtFailure } else { Stop::Never };
-    let record = records::read(project, &chapter.name).unwrap_or_default();
-    let new = accept::new_blocks(chapter, &record);
     accept::long_waits(chapter, &new).iter().for_each(|text| note(options, text));
-    let policy = Policy { stop, new, is_strict: false, writes_output: true };
+    let mut policy =
+        Policy { stop: Stop::AtFailure, new, writes_output: true, ..Policy::default() };
 
     let mut first = trial::run(project, page, options, &policy, |_| Ok(()))?;
     report::warnings(project, &first.warnings);
@@ -142,9 +143,14 @@ fn observe(
     }
 
     let edited = accept::edited_blocks(chapter, &first.observed);
-    if chapter.header.dialect.shows_real_values && !edited.is_empty() {
+    if !edited.is_empty() {
         note(options, &format!("{}: running again, to find the values that differ", chapter.name));
         std::thread::sleep(SECOND_RUN_DELAY);
+        // Output that nobody has read may show a state that passes, such as a server that starts.
+        let has_printed =
+            |at: &usize| first.observed.seen[at].steps.iter().any(|it| !it.lines.is_empty());
+        let unread = edited.iter().filter(|at| hidden::is_collected(&chapter.blocks[**at]));
+        policy.delayed = unread.copied().filter(has_printed).collect();
         let second = trial::run(project, page, options, &policy, |cluster| {
             if chapter.header.making == Making::Fresh {
                 for node in cluster.nodes() {
@@ -168,7 +174,7 @@ fn observe(
     let mut confirmations = 0;
     for _ in 0..FURTHER_RUNS_MAX {
         let before = accept::edited_blocks(chapter, &first.observed);
-        confirm(project, page, options, stop, &mut first.observed)?;
+        confirm(project, page, options, &mut first.observed)?;
         let is_confirmed = accept::edited_blocks(chapter, &first.observed) == before;
         confirmations = if is_confirmed { confirmations + 1 } else { 0 };
         if confirmations == needed {
@@ -184,7 +190,6 @@ fn confirm(
     project: &Project,
     page: &Page,
     options: &Options,
-    stop: Stop,
     observed: &mut Observed,
 ) -> anyhow::Result<()> {
     let chapter = &page.chapter;
@@ -209,7 +214,7 @@ fn confirm(
 
     note(options, &format!("{}: running again, to confirm the new text", chapter.name));
     let page = Page { path: page.path.clone(), chapter: new };
-    let policy = Policy { stop, ..Policy::default() };
+    let policy = Policy { stop: Stop::AtFailure, ..Policy::default() };
     let further = trial::run(project, &page, options, &policy, |_| Ok(()))?.observed.seen;
 
     for (at, seen) in &mut observed.seen {
@@ -228,11 +233,11 @@ fn confirm(
     Ok(())
 }
 
-/// Writes the listings and tables into a recorded chapter. Returns false if wrong ones stay.
+/// Writes the recorded values, listings and tables into a chapter. False if wrong ones stay.
 fn write_plain(project: &Project, chapter: &Chapter, manner: Manner) -> anyhow::Result<bool> {
     let texts = plain::texts(project, chapter)?;
-    let mut record = records::read(project, &chapter.name)?;
-    let is_valid = plain::drifts(project, chapter, &record).is_empty();
+    let is_valid =
+        plain::drifts(project, chapter, &records::read(project, &chapter.name)?).is_empty();
     if texts.is_empty() || (is_valid && !manner.can_change_text()) {
         return Ok(true);
     }
@@ -241,12 +246,7 @@ fn write_plain(project: &Project, chapter: &Chapter, manner: Manner) -> anyhow::
     if !(manner.yes || (confirmed()? && plain::texts(project, chapter)? == texts)) {
         return Ok(is_valid);
     }
-    texts.iter().try_for_each(|(path, text)| project.write(path, text))?;
-    // A chapter may show its own source.
-    let files = inputs::files(project, chapter).into_iter();
-    record.files.extend(files.filter(|(path, _)| texts.contains_key(path)));
-    project.write(&records::path(project, &chapter.name), &record::print(&record))?;
-    Ok(true)
+    plain::write(project, chapter, &texts).map(|()| true)
 }
 
 /// Prints the changes to these files.
@@ -298,10 +298,7 @@ pub(crate) fn save(
         return Ok(None);
     }
 
-    let blocks = pages.iter().flat_map(|page| &page.chapter.blocks);
-    let taken: BTreeSet<&str> = blocks.filter_map(|block| block.id.as_deref()).collect();
-    let mut edits = accept::edits(chapter, &observed.seen, &observed.again);
-    edits.extend(accept::ids(chapter, &observed.seen, &taken));
+    let edits = accept::edits(chapter, &observed.seen, &observed.again);
     let texts = edit::texts(&edits, &|path| project.read(path))?;
 
     show(project, &texts)?;
@@ -318,20 +315,32 @@ pub(crate) fn save(
     let is_same = |page: &Page| {
         page.chapter.name == chapter.name && page.chapter.blocks.len() == chapter.blocks.len()
     };
+    let read_again = |pages: Vec<Page>| {
+        let mut page = pages.into_iter().find(is_same)?;
+        page.chapter.is_recorded = chapter.is_recorded;
+        // A new block that has got no output must not pass as one that shows none.
+        for (new, old) in page.chapter.blocks.iter_mut().zip(&chapter.blocks) {
+            if let (Action::Console(new), Some(old)) = (&mut new.action, old.console()) {
+                new.steps
+                    .iter_mut()
+                    .zip(&old.steps)
+                    .for_each(|(a, b)| a.is_checked |= b.is_checked);
+            }
+        }
+        Some(page)
+    };
     let pages = if texts.is_empty() { pages } else { read_pages()? };
-    let Some(page) = pages.into_iter().find(is_same) else { return Ok(None) };
+    let Some(mut page) = read_again(pages) else { return Ok(None) };
     let refusals = accept::drop_unacceptable(&page.chapter, &mut observed);
-    let is_whole = refusals.is_empty();
-    // A chapter may show its own source, which has just changed.
-    if chapter.header.dialect.is_recorded {
-        record(
-            project,
-            &page.chapter,
-            &observed,
-            &inputs::files(project, &page.chapter),
-            manner,
-            is_whole,
-        )?;
+    let mut is_whole = refusals.is_empty();
+    if chapter.is_recorded {
+        // A chapter may show its own source, which has just changed.
+        let files = inputs::files(project, &page.chapter);
+        record(project, &page.chapter, &observed, &files, manner, is_whole)?;
+        is_whole = is_whole && write_plain(project, &page.chapter, manner)?;
+        if project.read(&chapter.source.at(0).file)?.lines().ne(&page.chapter.source.lines) {
+            page = read_again(read_pages()?).unwrap_or(page);
+        }
     }
     report::drifts(project, "cannot be accepted: ", &refusals);
     Ok(Some(Accepted { page, is_whole }))
@@ -347,11 +356,11 @@ fn record(
 ) -> anyhow::Result<()> {
     let mut old = records::read(project, &chapter.name).unwrap_or_default();
     let before = old.blocks.clone();
-    let rules = records::rules(project, chapter.header.language)?;
-    renew::drop_outdated(chapter, &observed.seen, &rules, &mut old);
+    renew::drop_outdated(chapter, &observed.seen, &mut old);
     if manner.fresh {
-        let has_run =
-            |id: &str| observed.seen.keys().any(|at| chapter.blocks[*at].id.as_deref() == Some(id));
+        let has_run = |id: &str| {
+            observed.seen.keys().any(|at| chapter.blocks[*at].key.as_deref() == Some(id))
+        };
         old.blocks.retain(|block| !has_run(&block.id));
     }
     let new = renew::record(chapter, &observed.seen, &old, files);
@@ -359,12 +368,7 @@ fn record(
     if !is_whole && new.blocks.iter().all(|block| before.contains(block)) {
         return Ok(());
     }
-    let is_needed = if chapter.header.dialect.is_explicit {
-        !new.fences.is_empty()
-    } else {
-        !chapter.blocks.is_empty()
-    };
-    if is_needed || !old.chapter.is_empty() {
+    if !chapter.blocks.is_empty() || !old.chapter.is_empty() {
         let path = records::path(project, &chapter.name);
         project.write(&path, &record::print(&new))?;
         println!("recorded {path}{}", if is_whole { "" } else { " in part" });

@@ -7,14 +7,13 @@ use crate::document::block::Skipped;
 use crate::document::{Action, printable};
 use crate::project::{Project, provenance};
 
-/// Lists all blocks: chapter, name, place, action, last duration and requirements. Each block of a
-/// page also shows its first command.
+/// Lists all blocks: chapter, name, place, action, and last duration. Each block also
+/// shows its first command.
 pub fn run(mut project: Project, json: bool) -> anyhow::Result<ExitCode> {
     project.allow_no_header();
     // The durations come from the last full run.
     let stamp = provenance::last(&project);
     for page in select::pages(&project, &[])? {
-        let has_marks = page.chapter.header.dialect.has_marks;
         let needs = page.chapter.header.needs.iter().map(|need| need.name());
         let needs: Vec<&str> = needs.collect();
         for block in &page.chapter.blocks {
@@ -44,13 +43,12 @@ pub fn run(mut project: Project, json: bool) -> anyhow::Result<ExitCode> {
                 println!("{line}");
             } else {
                 let took = took.map_or_else(|| "-".to_owned(), |took| format!("{took:.1} s"));
-                let needs = needs.join(",");
                 let line = format!("{label:<32} {place:<10} {what:<11} {took:>7}  {}", block.at);
-                let rest = if has_marks { told(&block.first_command(), why) } else { needs };
+                let rest = told(&block.first_command(), why.filter(|why| !why.is_empty()));
                 println!("{}", printable(&format!("{chapter:<20} {line} {rest}")));
             }
         }
-        for skipped in page.chapter.skipped.iter().filter(|_| has_marks) {
+        for skipped in &page.chapter.skipped {
             print_skipped(skipped, json);
         }
     }

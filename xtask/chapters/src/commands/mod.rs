@@ -3,6 +3,7 @@
 pub mod accept;
 pub mod build;
 pub mod check;
+pub mod convert;
 pub mod draft;
 pub mod list;
 mod narrator;

@@ -1,7 +1,7 @@
 //! Prints progress, warnings and differences.
 
 use super::select::Options;
-use crate::document::{At, Language, problem};
+use crate::document::{At, problem};
 use crate::judge::Drift;
 use crate::project::{Page, Project, documents};
 use crate::render;
@@ -42,12 +42,7 @@ pub(super) fn annotate(project: &Project, level: &str, at: &At, text: &str) {
     }
 }
 
-/// Fails if the book does not use one of its chapters. In a book of version 1, only warns.
+/// Fails if the book does not use one of its chapters.
 pub(super) fn unlisted(project: &Project, pages: &[Page]) -> anyhow::Result<()> {
-    let problems = documents::unlisted(project, pages)?;
-    if project.settings.language == Language::Two {
-        return problem::refuse(&problems);
-    }
-    problems.iter().for_each(|problem| eprintln!("warning: {problem}"));
-    Ok(())
+    problem::refuse(&documents::unlisted(project, pages)?)
 }

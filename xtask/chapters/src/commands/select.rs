@@ -138,7 +138,7 @@ mod tests {
     use crate::document::tests::chapter;
 
     fn page(name: &str) -> Page {
-        let text = format!("```console {{node=h1 id={name}-block}}\n$ one\n1\n```\n");
+        let text = format!("@run id={name}-block\n```console\n$ one\n1\n```\n");
         let chapter = Chapter { name: name.to_owned(), ..chapter(&text).unwrap() };
         Page { path: format!("{name}.md"), chapter }
     }

@@ -10,7 +10,7 @@ use super::report;
 use super::select::{self, Options};
 use crate::document::{Action, Block, Chapter, Making, Place, sequence};
 use crate::judge::{Policy, Stop};
-use crate::project::{Project, documents, inputs, records};
+use crate::project::{Project, documents, inputs};
 use crate::run::cluster::Cluster as _;
 use crate::run::{self, Real, Run};
 use lab::paths::Exit;
@@ -67,8 +67,7 @@ pub fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
         return Err(Exit::error(Exit::USAGE, "a shell needs a terminal"));
     }
     let run = Run {
-        rules: &records::rules(project, chapter.header.language)?,
-        read: &|path| inputs::read(project, chapter, path),
+        read: &|path| inputs::read_shown(project, path),
         policy: &Policy { stop: Stop::AtFailure, ..Policy::default() },
         blocks: *end..*end,
         progress: &|block: &Block| eprintln!("  {:<28} {}", block.label(), block.place_name()),

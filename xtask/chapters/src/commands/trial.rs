@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use super::narrator::Narrator;
 use super::report::note;
 use super::select::Options;
-use crate::document::{self, Block, Chapter, Language, Making, Problem, problem};
+use crate::document::{self, Block, Chapter, Making, Problem, problem};
 use crate::judge::{Drift, Policy, Verdict};
-use crate::project::{Page, Project, checked, documents, examples, git, inputs, records};
+use crate::project::{Page, Project, checked, examples, git, inputs, records};
 use crate::record::check::Circumstances;
 use crate::record::{Observed, Seen, software};
 use crate::run::{self, Cluster, Real, Run, requirements};
@@ -70,7 +70,7 @@ pub(super) fn run(
         return Ok(Trial::idle(page));
     }
     let started = Instant::now();
-    let what = if chapter.header.dialect.is_recorded { "chapter" } else { "page" };
+    let what = if project.is_book() { "chapter" } else { "page" };
     let narrator = options.narrates.then(|| Narrator::begin(project, page));
     if narrator.is_none() {
         note(options, &format!("{what} {}", chapter.name));
@@ -91,8 +91,7 @@ pub(super) fn run(
         id.as_ref().and_then(|_| chapter.blocks.iter().position(|block| block.id == *id))
     };
     let run = Run {
-        rules: &records::rules(project, chapter.header.language)?,
-        read: &|path| inputs::read(project, chapter, path),
+        read: &|path| inputs::read_shown(project, path),
         policy,
         blocks: at(&options.from_block).unwrap_or(0)
             ..at(&options.block).map_or(chapter.blocks.len(), |last| last + 1),
@@ -207,11 +206,10 @@ pub(crate) fn prepare(project: &Project, pages: &[Page], options: &Options) -> a
         let at = pages.first().map(|page| format!("{}:1: ", problem::printable(&page.path)));
         return Err(Exit::error(Exit::FAILED, at.unwrap_or_default() + text));
     }
-    if project.settings.has_marks {
-        check_any_header(project)?;
-    }
-    if project.is_book() && project.settings.language == Language::Two {
-        check_scopes(project)?;
+    if project.is_book() {
+        let all = examples::with_book(project)?;
+        check_any_header(project, &all)?;
+        check_scopes(project, &all)?;
     }
     let has_packages = |page: &Page| {
         page.chapter.header.machines.as_ref().is_some_and(|machines| machines.image.is_none())
@@ -223,8 +221,8 @@ pub(crate) fn prepare(project: &Project, pages: &[Page], options: &Options) -> a
 }
 
 /// Says how to start, if no page of a book has a header yet.
-pub(crate) fn check_any_header(project: &Project) -> anyhow::Result<()> {
-    if documents::all(project)?.iter().any(|page| page.chapter.header.making != Making::Nothing) {
+fn check_any_header(project: &Project, pages: &[Page]) -> anyhow::Result<()> {
+    if pages.iter().any(|page| page.chapter.header.making != Making::Nothing) {
         return Ok(());
     }
 
@@ -238,9 +236,8 @@ pub(crate) fn check_any_header(project: &Project) -> anyhow::Result<()> {
 }
 
 /// Reports the rules whose `scope` names no chapter or block.
-fn check_scopes(project: &Project) -> anyhow::Result<()> {
-    let rules = records::rules(project, Language::Two)?;
-    let pages = examples::with_book(project)?;
+fn check_scopes(project: &Project, pages: &[Page]) -> anyhow::Result<()> {
+    let rules = records::rules(project)?;
     let ids = pages.iter().flat_map(|page| &page.chapter.blocks).filter_map(|it| it.id.as_deref());
     let known: Vec<&str> = pages.iter().map(|page| page.chapter.name.as_str()).chain(ids).collect();
     let text = records::rules_text(project)?.unwrap_or_default();

@@ -9,8 +9,8 @@
 //! A new block gets its output written into the chapter. The output of another block is recorded if
 //! it matches the chapter. Otherwise, the difference is printed on the terminal.
 //!
-//! A page outside a book may take minutes up to the edited block. So it keeps its nodes, and goes
-//! on from that block. Nothing is written into it.
+//! Outside a book, and in one without the directory `verified`, nothing is written into a page. It
+//! may take minutes up to the edited block, so it keeps its nodes, and goes on from that block.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -65,8 +65,7 @@ fn watch(project: &Project, changes: &Inotify, texts: &[Text]) {
     for (Page { chapter, .. }, _) in texts {
         let starts = chapter.source.origins.iter().filter(|at| at.line == 1);
         let included = starts.map(|at| project.root().join(&*at.file));
-        let copied =
-            inputs::file_blocks(chapter).map(|(_, path)| inputs::locate(project, chapter, path));
+        let copied = inputs::file_blocks(chapter).map(|(_, path)| project.root().join(path));
         all.extend(included.chain(copied).filter_map(|file| Some(file.parent()?.to_owned())));
     }
     for folder in all {
@@ -152,12 +151,15 @@ impl Author<'_> {
                     old.chapter.source == page.chapter.source && files == old_files
                 }
                 None => {
-                    let is_page = !page.chapter.header.dialect.is_recorded;
-                    known.is_none() && self.project.is_book() && (is_page || self.is_recorded(text))
+                    let has_work = page.chapter.is_recorded && !self.is_recorded(text);
+                    known.is_none() && self.project.is_book() && !has_work
                 }
             };
             let has_new_nodes = old.is_some_and(|old| old.0.chapter.header != page.chapter.header);
-            let result = match page.chapter.header.dialect.is_recorded {
+            let has_records = self.project.folder().join("verified").is_dir();
+            let has_nodes = page.chapter.header.making != Making::Nothing;
+            text.0.chapter.is_recorded |= self.project.is_book() && has_records && has_nodes;
+            let result = match text.0.chapter.is_recorded {
                 _ if is_same => Ok(()),
                 true => self.edited(text, has_new_nodes),
                 false => self.edited_page(text).map(|()| {
@@ -203,8 +205,9 @@ impl Author<'_> {
     /// prepares a cluster for the next edit. Updates `text` with the output that it writes.
     fn edited(&mut self, text: &mut Text, has_new_nodes: bool) -> anyhow::Result<()> {
         let start = Instant::now();
+        let record = records::read(self.project, &text.0.chapter.name)?;
+        let new = accept::collect_new(&mut text.0.chapter, &record);
         let chapter = &text.0.chapter.clone();
-        let record = records::read(self.project, &chapter.name)?;
         let blocks = chapter.blocks.len();
         let first = if has_new_nodes { 0 } else { self.first(text, &record) };
         if chapter.header.making == Making::Nothing || first == blocks {
@@ -213,7 +216,6 @@ impl Author<'_> {
             return Ok(());
         }
         self.owe(chapter, first);
-        let new = accept::new_blocks(chapter, &record);
         for text in accept::long_waits(chapter, &new) {
             eprintln!("{}", crate::document::printable(&text));
         }
@@ -247,8 +249,8 @@ impl Author<'_> {
             Some(at) => self.owe(&text.0.chapter, at),
             None => drop(self.owed.remove(&chapter.name)),
         }
-        let is_added = !chapter.header.dialect.is_explicit
-            && (new.contains(&(blocks - 1)) || record.fences.len() < chapter.fences.len());
+        let is_added =
+            new.contains(&(blocks - 1)) || record.fences.len() < chapter.own_blocks().count();
         self.ready = Some(if unfinished.is_none() && is_added {
             Ready { chapter: text.0.chapter.clone(), files: text.1.clone(), ..ready }
         } else {
@@ -335,7 +337,6 @@ impl Author<'_> {
         blocks: Range<usize>,
         new: &BTreeSet<usize>,
     ) -> anyhow::Result<(Observed, Verdict)> {
-        let rules = records::rules(self.project, chapter.header.language)?;
         let judged = !blocks.is_empty();
         let progress = |block: &Block| {
             if judged {
@@ -348,10 +349,10 @@ impl Author<'_> {
             new: new.clone(),
             is_strict,
             writes_output: !new.is_empty(),
+            ..Policy::default()
         };
         let run = Run {
-            rules: &rules,
-            read: &|path| inputs::read(self.project, chapter, path),
+            read: &|path| inputs::read_shown(self.project, path),
             policy,
             blocks,
             progress: &progress,
@@ -394,25 +395,16 @@ impl Author<'_> {
 
 /// Returns the index of the first block that has changed since the recording. A block also counts
 /// as changed if it shows a changed file. If nothing has changed, returns the number of blocks.
-///
-/// The index refers to `chapter.blocks`. That list contains only the blocks that have attributes,
-/// such as `{node=h1}`. So the earliest change may affect a block that has no index: a deleted
-/// block, or a block without attributes. In that case, the function returns the index of the next
-/// block that is in `chapter.blocks`, or the number of blocks if none follows.
+/// After a deleted block, the next one counts as changed.
 fn first_edited(chapter: &Chapter, record: &ChapterRecord, files: &Files) -> usize {
     if record.has_other_nodes(&chapter.header) {
         return 0;
     }
-    let same = chapter.fences.iter().zip(&record.fences);
-    let same = same.take_while(|(now, then)| now.digest == **then).count();
-    let changed = chapter.fences.len().max(record.fences.len()) > same;
-    let before = |block: &Block| {
-        let mut fences = chapter.fences[..same].iter();
-        !changed || fences.any(|fence| fence.at == block.at)
-    };
+    let mut recorded = record.fences.iter();
+    let moved = chapter.own_blocks().find(|block| recorded.next() != Some(&block.digest));
     let drifts = stale::of_chapter(chapter, record, files);
     let edited = |block: &Block| {
-        !before(block)
+        moved.is_some_and(|first| first.span == block.span)
             || drifts.iter().any(|drift| drift.at == block.at)
             || shown(block, files) != shown(block, &record.files)
     };
@@ -439,9 +431,9 @@ mod tests {
     #[test]
     fn edit_runs_from_the_first_changed_block() {
         let block = |id: &str, command: &str| {
-            format!("```console {{node=h1 id={id}}}\n$ {command}\n```\n\nWords.\n\n")
+            format!("@run id={id}\n```console\n$ {command}\n```\n\nWords.\n\n")
         };
-        let shown = "```yaml {file=x.yaml node=h1 to=/x}\n```\n\n";
+        let shown = "@file=x.yaml node=h1 to=/x\n```yaml\n```\n\n";
         let text = |a: &str, c: &str| {
             chapter(&format!("{}{shown}{}", block("a", a), block("c", c))).expect("a chapter")
         };

@@ -8,30 +8,54 @@ use super::{At, Clip, Header, Made, Match, Pattern, Picture, Rules, Source};
 /// A chapter, ready to run.
 #[derive(Clone, Debug)]
 pub struct Chapter {
-    /// The chapter's name, such as `a-intro` for the page `a/intro.md`. If the page starts with an
-    /// `{{#include}}` of `examples/NAME/README.md`, the chapter's name is `NAME`. The file with the
-    /// recorded output is named after the chapter.
+    /// The name of its record, such as `a-intro` for `a/intro.md`. Outside a book, its path.
     pub name: String,
     /// The settings from the chapter's header, such as its nodes and its time limit.
     pub header: Header,
     /// The chapter's text.
     pub source: Source,
-    /// The code blocks that have attributes, in order.
+    /// The blocks in order, with those that run before the page.
     pub blocks: Vec<Block>,
-    /// All fenced code blocks in order, with or without attributes.
-    pub(crate) fences: Vec<Fence>,
-    /// The code that looks like commands, but is not in `blocks`.
+    /// The code that is neither in `blocks` nor evidently data.
     pub(crate) skipped: Vec<Skipped>,
+    pub(crate) rules: Rules,
+    /// Whether its book keeps its output in `verified/`. This changes nothing about what runs.
+    pub(crate) is_recorded: bool,
 }
 
 impl Chapter {
     /// How many lines of the source are its own. The pages that run before a page follow them.
     pub(crate) fn own_lines(&self) -> usize {
         let origins = &self.source.origins;
-        if !self.header.dialect.has_marks {
-            return origins.len();
-        }
         origins.partition_point(|at| at.file == origins[0].file)
+    }
+
+    /// The blocks without those of the shared settings and of earlier pages.
+    pub(crate) fn own_blocks(&self) -> impl Iterator<Item = &Block> {
+        let end = self.own_lines();
+        self.blocks.iter().filter(move |block| block.span.0 < end)
+    }
+
+    /// Its own lines, with an empty one for each line of a block.
+    pub fn prose(&self) -> Vec<String> {
+        let mut lines = self.source.lines[..self.own_lines()].to_vec();
+        for block in self.own_blocks() {
+            lines[block.extent.0..=block.extent.1].fill(String::new());
+        }
+        lines
+    }
+
+    /// Whether the built page draws a block. Otherwise it keeps its look, and gets a label.
+    pub(crate) fn redraws(&self, block: &Block) -> bool {
+        match &block.action {
+            Action::NotRun(_) => false,
+            Action::Console(console) => {
+                self.is_recorded && (block.hide || console.page.is_plain_transcript)
+            }
+            Action::File(shown) => self.is_recorded && !shown.is_inline,
+            Action::Event { .. } => self.is_recorded,
+            _ => true,
+        }
     }
 }
 
@@ -63,33 +87,30 @@ impl Finding {
     }
 }
 
-/// A fenced code block, as written in the chapter.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Fence {
-    /// The location of the opening fence.
-    pub at: At,
-    /// SHA-256 of the whole code block, including the fence lines.
-    pub(crate) digest: String,
-}
-
-/// A fenced code block with attributes, such as `{node=h1 id=first}`.
+/// A piece of code or a mark that the checker acts on.
 #[derive(Clone, Debug)]
 pub struct Block {
     /// The location of the opening fence.
     pub at: At,
     /// The line indices of the opening and the closing fence.
     pub span: (usize, usize),
+    /// Its first and last line, with its mark, its expected output and its lines for plain
+    /// Markdown.
+    pub(crate) extent: (usize, usize),
     /// The index of the line at which readers see its code start. `None` if they see none.
     pub(crate) shown_at: Option<usize>,
     /// How the block is written.
     pub(crate) frame: Frame,
     /// The language after the opening fence, such as `console`.
     pub language: String,
-    /// The `id` attribute, which identifies the block's recorded output. The attribute is optional
-    /// for hidden blocks, file blocks and blocks that run nothing.
+    /// The name that the author has given it.
     pub id: Option<String>,
-    /// SHA-256 of the whole code block, including the fence lines.
+    /// Its name in a record: the ID, or else a part of the digest. `None` if it has no record.
+    pub(crate) key: Option<String>,
+    /// SHA-256 of all that decides its verdict. The values that it only shows do not count.
     pub(crate) digest: String,
+    /// Mask values in its output. The expected lines are masked already.
+    pub(crate) rules: Rules,
     /// Whether the block runs but is folded away on the page.
     pub hide: bool,
     /// The nodes or the machine that the block runs on.
@@ -219,17 +240,16 @@ pub struct Console {
     pub(crate) terminal: Option<(u16, u16)>,
     /// Extracts a value from the output for use in later commands.
     pub(crate) capture: Option<Capture>,
-    /// The lines that name a node, such as `web:`, if a block of version 2 has several nodes.
+    /// The lines that name a node, such as `web:`, if the block has several nodes.
     pub(crate) labels: Vec<String>,
     /// Whether the author wants no findings for this block.
     pub(crate) is_lenient: bool,
     /// The HTTP errors that `curl` may get.
     pub(crate) http: Vec<u16>,
-    /// The further settings of a block in a page.
-    pub(crate) page: Option<Box<InPage>>,
+    pub(crate) page: Box<InPage>,
 }
 
-/// The settings that only the blocks of a page have.
+/// How the commands of a block are written in their page.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct InPage {
     /// The user of the shell, unless it is root.
@@ -240,10 +260,20 @@ pub(crate) struct InPage {
     pub(crate) findings: Vec<Finding>,
     /// Matches the prompt of a dialogue, at the start of a line.
     pub(crate) prompt: Option<regex::Regex>,
-    /// Mask values in the output. The expected lines are masked already.
-    pub(crate) rules: Rules,
+    /// The words `vary`.
+    pub(crate) vary: Vec<regex::Regex>,
+    /// Whether the mark says `match=exact`, so that even an empty output is compared.
+    pub(crate) is_exact: bool,
+    /// Whether prompts set the commands apart, so that output can stand between them.
+    pub(crate) has_prompts: bool,
+    /// Whether the code has only commands after `$ ` and their output, as a record has.
+    pub(crate) is_plain_transcript: bool,
+    /// The lines of a comment `expect` that stand for shown lines; see [`super::marks::patterns`].
+    pub(crate) patterns: Vec<String>,
     /// The block with the mark `output`.
     pub(crate) output: Option<Frame>,
+    /// The first and the last line of that block.
+    pub(crate) output_span: Option<(usize, usize)>,
     /// The first and the last line of the comment `expect`.
     pub(crate) expectation: Option<(usize, usize)>,
     /// The first line of the code, unless further blocks come from the same code.
@@ -303,12 +333,12 @@ impl Console {
     }
 
     pub(crate) fn client(&self) -> Option<&Client> {
-        self.page.as_ref()?.client.as_ref()
+        self.page.client.as_ref()
     }
 
     /// The user of the shell, unless it is root.
     pub(crate) fn user(&self) -> Option<&str> {
-        self.page.as_ref()?.user.as_deref()
+        self.page.user.as_deref()
     }
 
     /// Parses expected lines of this block. `None` if one of them is invalid.
@@ -438,7 +468,7 @@ pub(crate) enum Layout {
     HiddenList,
 }
 
-/// What a step does. A chapter has only commands.
+/// What a step does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
     Command,
@@ -453,7 +483,7 @@ pub(crate) enum Role {
 /// A repository file that a block displays on the page.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Shown {
-    /// The path as the text writes it. For an inline file, only a name for messages.
+    /// The path from the project's root. For an inline file, only a name for messages.
     pub path: String,
     /// Whether the block of a page holds the text, so that the project has no such file.
     pub(crate) is_inline: bool,
@@ -516,6 +546,11 @@ impl Block {
         })
     }
 
+    /// Its ID on a built page.
+    pub(crate) fn anchor(&self) -> String {
+        self.key.clone().unwrap_or_else(|| self.label().replace(' ', "-"))
+    }
+
     /// The first line of the block's first command, or what else the block does.
     pub(crate) fn first_command(&self) -> String {
         let text = match &self.action {
@@ -531,7 +566,7 @@ impl Block {
         text.lines().next().unwrap_or_default().to_owned()
     }
 
-    /// Whether the page shows a result of the block, which therefore needs an ID and a record.
+    /// Whether the page shows a result of the block, which therefore needs a record.
     pub(crate) fn has_result(&self) -> bool {
         !self.hide && self.action.has_output()
     }

@@ -17,8 +17,6 @@ pub(crate) struct Database {
 
 static DATABASES: LazyLock<[Database; 5]> = LazyLock::new(|| {
     let start = |text: &str| Regex::new(&format!("^(?:{text})")).expect("a constant");
-    let redis_errors = "ERR|WRONGTYPE|WRONGPASS|NOAUTH|NOPERM|DENIED|READONLY|MOVED|CROSSSLOT|\
-                        CLUSTERDOWN|MASTERDOWN|NOREPLICAS|NOQUORUM|LOADING|MISCONF|OOM|EXECABORT";
     [
         Database {
             programs: &["psql"],
@@ -38,21 +36,20 @@ static DATABASES: LazyLock<[Database; 5]> = LazyLock::new(|| {
         Database {
             programs: &["sqlite3"],
             prompt: start(r"sqlite> |.{3}\.\.\.> "),
-            error: start(r"(?:Parse error|Runtime error|Error)(?: near line \d+)?: "),
+            error: start(r"(?:[A-Z][a-z]+ error|Error)(?: near line \d+)?: "),
             needs_semicolon: true,
         },
         Database {
             programs: &["redis-cli", "valkey-cli"],
             prompt: start(r"(?:redis |valkey |not )?\S+> "),
-            error: start(&format!(
-                r"\(error\) |AUTH failed: |Could not connect to |(?:{redis_errors}) \S"
-            )),
+            // A refusal has one word in capitals, and then a sentence or an address.
+            error: start(r"\(error\) |Could not connect to |[A-Z]{3,} .*[a-z:]"),
             needs_semicolon: false,
         },
         Database {
             programs: &["mongosh", "mongo"],
             prompt: start(r"[\w \[\]:-]*> |\.\.\. "),
-            error: start(r"(?:Uncaught:? )?(?:Mongo\w*|Reference|Syntax|Type)Error\b"),
+            error: start(r"(?:Uncaught:? )?[A-Z]\w+Error\b"),
             needs_semicolon: false,
         },
     ]

@@ -1,63 +1,15 @@
 //! Finds the blocks that pass, but do not test what their author may believe.
 
-use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use regex::Regex;
 
-use super::syntax::Command;
-use super::{Action, Chapter, Console, Lifetime, Mode, Problem, Role, markup};
+use super::{Chapter, Console, Problem, Role, markup};
 
 /// These are only warnings, because a chapter with such a command can be right.
 pub(crate) fn of(chapter: &Chapter) -> Vec<Problem> {
-    static NAMES: LazyLock<Regex> =
-        LazyLock::new(|| Regex::new(r"(\$\{?)?([A-Za-z_][A-Za-z0-9_]*)").expect("a constant"));
     let mut found = curly_quotes(chapter);
-    if chapter.header.dialect.shell == Lifetime::Page {
-        found.extend(output_in_comment(chapter));
-        return found;
-    }
-
-    // The block and the line of each plain variable. `None` after an `export`.
-    let mut variables: BTreeMap<String, Option<(usize, usize)>> = BTreeMap::new();
-    for (index, block) in chapter.blocks.iter().enumerate() {
-        let Action::Console(console) = &block.action else { continue };
-        for step in &console.steps {
-            let mut warn =
-                |text: &str| found.push(Problem::new(chapter.source.at(step.line), text));
-            let command = Command::of(&step.command);
-            if command.login().is_some() && step.exit == Some(0) && console.mode == Mode::Run {
-                warn(
-                    "this shell ends at once, so the next commands run as root on the same node; \
-                     give each of them to `sudo -u NAME`, or use `node=`",
-                );
-            }
-            for name in command.assigned() {
-                let own = (index, step.line);
-                variables
-                    .entry(name.to_owned())
-                    .or_insert(Some(own))
-                    .iter_mut()
-                    .for_each(|it| *it = own);
-            }
-            let exports = step.command.contains("export ");
-            for word in NAMES.captures_iter(&step.command) {
-                let (name, is_read) = (&word[2], word.get(1).is_some());
-                if exports && !is_read {
-                    variables.insert(name.to_owned(), None);
-                } else if let Some(&Some((_, line))) =
-                    variables.get(name).filter(|it| it.is_some_and(|(block, _)| block < index))
-                {
-                    // Without a `$`, a loop or `read` sets the variable again.
-                    variables.remove(name);
-                    if is_read {
-                        let at = chapter.source.at(line);
-                        warn(&format!("`{name}` is empty in this block; `export` it at {at}"));
-                    }
-                }
-            }
-        }
-    }
+    found.extend(output_in_comment(chapter));
     found
 }
 

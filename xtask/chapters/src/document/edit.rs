@@ -35,7 +35,8 @@ pub(crate) fn apply(text: &str, edits: &[&Edit]) -> String {
     let lacking = if text.ends_with('\n') { "" } else { end };
     let mut lines =
         Vec::from_iter([text, lacking].concat().split_inclusive('\n').map(str::to_owned));
-    let mut ordered = edits.to_vec();
+    // Of two edits at one line, the later one is applied first, so that they keep their order.
+    let mut ordered = Vec::from_iter(edits.iter().rev());
     ordered.sort_by_key(|edit| std::cmp::Reverse(edit.at.line));
     for edit in ordered {
         let from = (edit.at.line - 1).min(lines.len());

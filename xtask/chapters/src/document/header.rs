@@ -1,17 +1,17 @@
-//! Reads the header of a chapter: TOML in an HTML comment on its first line.
+//! Reads the header of a page: TOML in its first comment.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use super::values::Values;
-use super::{At, Dialect, Problem};
-use lab::project::CHAPTER_HEADER;
+use super::{At, Problem};
+use lab::surroundings::Hint;
 use lab::{Agent, Debian};
 
 /// The keys of a header.
 pub(crate) const KEYS: [&str; 23] = [
-    "language",
+    "fences",
     "nodes",
     "packages",
     "image",
@@ -42,24 +42,13 @@ const AGENT_KEYS: [&str; 5] = ["agent", "voters", "os", "cluster", "isolation"];
 const MACHINE_KEYS: [&str; 8] =
     ["image", "systemd", "internet", "net_admin", "ssh", "programs", "directory", "hosts"];
 
-/// The version of the syntax for chapter headers and block attributes. Adding a keyword does not
-/// need a new version.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Language {
-    /// Each command has its own shell, and a page shows all output, with placeholders.
-    One,
-    /// Each block has one shell, and a page shows the checked output, with real values.
-    #[default]
-    Two,
-}
-
-impl Language {
-    fn dialect(self) -> Dialect {
-        match self {
-            Language::One => Dialect::VERSION_1,
-            Language::Two => Dialect::VERSION_2,
-        }
-    }
+/// What the key `fences` says about the blocks with one name after their fence.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum FenceKind {
+    Run,
+    Output,
+    File,
 }
 
 /// The settings of nodes without an agent.
@@ -164,10 +153,8 @@ impl Need {
 /// The requirements of a chapter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Header {
-    /// The version of the chapter format.
-    pub(crate) language: Language,
-    /// The options that follow from the version, and from the sort of the file.
-    pub(crate) dialect: Dialect,
+    /// The kind of the blocks with each name, in lower case.
+    pub(crate) fences: BTreeMap<String, FenceKind>,
     /// Number of nodes.
     pub nodes: u8,
     /// The host name of each node.
@@ -220,26 +207,6 @@ impl Header {
     }
 }
 
-/// Reads the first line of a chapter. A chapter without a header has nothing to run. `defaults`
-/// holds the keys from `book.toml`; they apply only to version 2.
-pub(crate) fn parse(line: &str, at: &At, defaults: &toml::Table) -> Result<Header, Vec<Problem>> {
-    let Some(rest) = line.trim_start().strip_prefix(CHAPTER_HEADER) else {
-        let comment = line.trim_start().strip_prefix("<!--").unwrap_or_default();
-        if comment.trim_start().starts_with("quorate") && comment.contains('=') {
-            let text = format!("a chapter header must start with `{CHAPTER_HEADER}`");
-            return Err(vec![Problem::new(at.clone(), text)]);
-        }
-        let language = defaults.get("language").and_then(|value| language(value).ok());
-        return Ok(idle(language.unwrap_or(Language::One)));
-    };
-    let one = |message: String| vec![Problem::new(at.clone(), message)];
-    let Some(body) = rest.trim_end().strip_suffix("-->") else {
-        return Err(one("the chapter header does not end with `-->` on its line".into()));
-    };
-    let table = inline_table(body).map_err(|error| one(format!("chapter header: {error}")))?;
-    of_table(&with_defaults(table, defaults), at)
-}
-
 /// Reads the keys in the header of a page. Commas or line breaks part them.
 pub(crate) fn keys_of_page(keys: &str, at: &At) -> Result<toml::Table, Vec<Problem>> {
     let (mut depth, mut quote) = (0, None);
@@ -257,17 +224,13 @@ pub(crate) fn keys_of_page(keys: &str, at: &At) -> Result<toml::Table, Vec<Probl
     };
     let one = |why: &str| vec![Problem::new(at.clone(), format!("header: {why}"))];
     let table = keys.chars().map(parted).collect::<String>().parse::<toml::Table>();
-    let mut table = table.map_err(|error| one(error.message()))?;
-    if table.entry("language").or_insert(2.into()).as_integer() != Some(2) {
-        return Err(one("a page has only `language = 2`"));
-    }
-    Ok(table)
+    table.map_err(|error| one(error.message()))
 }
 
-pub(crate) fn idle(language: Language) -> Header {
+/// The header of a page that has none.
+pub(crate) fn idle() -> Header {
     Header {
-        language,
-        dialect: language.dialect(),
+        fences: BTreeMap::new(),
         nodes: 1,
         names: numbered(1),
         machines: None,
@@ -279,22 +242,9 @@ pub(crate) fn idle(language: Language) -> Header {
         needs: Vec::new(),
         timeout: DEFAULT_TIMEOUT,
         command_timeout: COMMAND_TIMEOUT,
-        is_strict: false,
+        is_strict: true,
         values: Values::default(),
     }
-}
-
-/// Adds the defaults to the keys of a chapter. Leaves out those that contradict its nodes.
-fn with_defaults(mut own: toml::Table, defaults: &toml::Table) -> toml::Table {
-    let version = own.get("language").or(defaults.get("language"));
-    if version.and_then(|value| language(value).ok()) != Some(Language::Two) {
-        return own;
-    }
-    let excluded = excluded_by(&own);
-    for (key, value) in defaults.iter().filter(|(key, _)| !excluded.contains(&key.as_str())) {
-        own.entry(key).or_insert_with(|| value.clone());
-    }
-    own
 }
 
 /// The keys that would contradict the nodes that a header asks for.
@@ -316,9 +266,17 @@ pub(super) fn excluded_by(own: &toml::Table) -> Vec<&'static str> {
     excluded
 }
 
-/// Reads the keys of a header, or the defaults for them.
+/// Reports the mistakes in keys that several pages share.
+pub(super) fn check_defaults(keys: &toml::Table, at: &At) -> Result<(), Vec<Problem>> {
+    // `hosts` and `values` may name nodes that only the pages have.
+    let mut alone = keys.clone();
+    alone.retain(|key, _| key != "hosts" && key != "values");
+    of_table(&alone, at).map(drop)
+}
+
+/// Reads the keys of a header.
 pub(crate) fn of_table(table: &toml::Table, at: &At) -> Result<Header, Vec<Problem>> {
-    let mut header = Header { making: Making::Fresh, ..idle(Language::One) };
+    let mut header = Header { making: Making::Fresh, ..idle() };
     let mut machines = Machines::default();
     let mut problems = Vec::new();
     let mut voters = None;
@@ -343,12 +301,14 @@ pub(crate) fn of_table(table: &toml::Table, at: &At) -> Result<Header, Vec<Probl
                     .map(|making| header.making = making)
             }
             "needs" => needs(value).map(|needs| header.needs = needs),
-            "language" => language(value).map(|language| header.language = language),
+            "fences" => fences(value).map(|fences| header.fences = fences),
+            "language" if value.as_integer() == Some(2) => Ok(()),
+            "language" => Err(format!("`{} convert` rewrites version 1", Hint::Book)),
             "timeout" => duration(value).map(|timeout| header.timeout = timeout),
             "command_timeout" => duration(value).map(|limit| header.command_timeout = limit),
             "strict" => switch(value).map(|on| header.is_strict = on),
             "values" => Values::parse(value).map(|values| header.values = values),
-            "after" => Err("only a page with marks can run after another".to_owned()),
+            "after" => Err("only the header of a page can have it".to_owned()),
             "title" => Ok(()),
             other => {
                 problems.push(Problem::unknown(at.clone(), "header key", other, &KEYS));
@@ -359,12 +319,11 @@ pub(crate) fn of_table(table: &toml::Table, at: &At) -> Result<Header, Vec<Probl
             problems.push(Problem::new(at.clone(), format!("header key `{key}`: {why}")));
         }
     }
-    header.dialect = header.language.dialect();
     header.nodes = u8::try_from(header.names.len()).unwrap_or(u8::MAX);
     header.voters = voters.unwrap_or(header.nodes.min(5));
     let conflicts = conflicts(table, &header, &machines);
     problems.extend(conflicts.into_iter().map(|text| Problem::new(at.clone(), text)));
-    if !has_agent(table, &header) {
+    if !has_agent(table) {
         header.machines = Some(machines);
     } else if table.contains_key("os") {
         header.is_internal = table.contains_key("internet") && !machines.internet;
@@ -373,8 +332,8 @@ pub(crate) fn of_table(table: &toml::Table, at: &At) -> Result<Header, Vec<Probl
     if problems.is_empty() { Ok(header) } else { Err(problems) }
 }
 
-fn has_agent(table: &toml::Table, header: &Header) -> bool {
-    header.language == Language::One || AGENT_KEYS.iter().any(|key| table.contains_key(*key))
+fn has_agent(table: &toml::Table) -> bool {
+    AGENT_KEYS.iter().any(|key| table.contains_key(*key))
 }
 
 /// Describes the keys that contradict each other.
@@ -387,7 +346,7 @@ fn conflicts(table: &toml::Table, header: &Header, machines: &Machines) -> Vec<S
     if header.voters > header.nodes {
         found.push(format!("`voters` ({}) exceeds `nodes` ({})", header.voters, header.nodes));
     }
-    if !has_agent(table, header) {
+    if !has_agent(table) {
         for (host, node) in &machines.hosts {
             if !header.names.contains(node) {
                 found.push(format!("header key `hosts`: there is no node `{node}` for {host}"));
@@ -401,10 +360,7 @@ fn conflicts(table: &toml::Table, header: &Header, machines: &Machines) -> Vec<S
         }
         return found;
     }
-    let cause = match header.language {
-        Language::One => "needs `language = 2`",
-        Language::Two => "does not work on nodes with quorate's `agent`",
-    };
+    let cause = "does not work on nodes with quorate's `agent`";
     let keys =
         MACHINE_KEYS.into_iter().filter(|key| has(key) && !(*key == "internet" && has("os")));
     found.extend(keys.map(|key| format!("header key `{key}` {cause}")));
@@ -497,16 +453,6 @@ fn image(value: &toml::Value) -> Result<String, String> {
     Ok(name.to_owned())
 }
 
-fn inline_table(body: &str) -> Result<toml::Table, String> {
-    let text = format!("header = {{ {} }}", body.trim());
-    let whole: toml::Table =
-        text.parse().map_err(|error: toml::de::Error| error.message().to_owned())?;
-    match whole.get("header") {
-        Some(toml::Value::Table(table)) if whole.len() == 1 => Ok(table.clone()),
-        _ => Err("expected `key = value, ...`".to_owned()),
-    }
-}
-
 fn count(value: &toml::Value) -> Result<u8, String> {
     let number = value.as_integer().and_then(|n| u8::try_from(n).ok());
     number.filter(|n| (1..=30).contains(n)).ok_or_else(|| "expected a number from 1 to 30".into())
@@ -534,12 +480,10 @@ fn packages(value: &toml::Value, machines: &mut Machines) -> Result<(), String> 
     Ok(())
 }
 
-fn language(value: &toml::Value) -> Result<Language, String> {
-    match value.as_integer() {
-        Some(1) => Ok(Language::One),
-        Some(2) => Ok(Language::Two),
-        _ => Err("only the chapter formats 1 and 2 are supported".into()),
-    }
+fn fences(value: &toml::Value) -> Result<BTreeMap<String, FenceKind>, String> {
+    let fences = value.clone().try_into::<BTreeMap<String, FenceKind>>();
+    let fences = fences.map_err(|_| "expected run, output or file, like { command = \"run\" }")?;
+    Ok(fences.into_iter().map(|(name, kind)| (name.to_lowercase(), kind)).collect())
 }
 
 fn duration(value: &toml::Value) -> Result<Duration, String> {
@@ -559,14 +503,11 @@ pub(super) fn parse_duration(text: &str) -> Result<Duration, String> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
+    use crate::document::tests::page;
 
     fn read(line: &str) -> Result<Header, Vec<String>> {
-        let at = At { file: Arc::from("book/src/a.md"), line: 1 };
-        parse(line, &at, &toml::Table::new())
-            .map_err(|problems| problems.iter().map(Problem::to_string).collect())
+        page(line).map(|page| page.header)
     }
 
     #[test]
@@ -581,8 +522,8 @@ mod tests {
     }
 
     #[test]
-    fn header_lists_requirements_and_language() {
-        let text = "<!-- quorate: language = 1, isolation = \"page\", needs = [\"partition\", \
+    fn header_lists_requirements() {
+        let text = "<!-- quorate: isolation = \"page\", needs = [\"partition\", \
                     \"delay\"] -->";
         let header = read(text).expect("parses");
         assert_eq!(header.needs, [Need::Partition, Need::Delay]);
@@ -619,26 +560,30 @@ mod tests {
                 "expected engine or partition or delay or loss or rate",
             ),
             ("<!-- quorate: os = \"fedora\" -->", "header key `os`: expected debian"),
-            ("<!-- quorate: packages = [\"cron\"] -->", "`packages` needs `os = \"debian\"`"),
+            (
+                "<!-- quorate: voters = 1, packages = ['cron'] -->",
+                "`packages` needs `os = \"debian\"`",
+            ),
             ("<!-- quorate: os = \"debian\", packages = \"cron\" -->", "expected a list"),
             ("<!-- quorate: os = \"debian\", packages = [\"-o\"] -->", "not the name of a"),
-            ("<!-- quorate: language = 3 -->", "only the chapter formats 1 and 2 are supported"),
-            ("<!-- quorate: systemd = true -->", "`systemd` needs `language = 2`"),
-            ("<!-- quorate: language = 2, nodes = ['a', 'a'] -->", "`a` appears twice"),
-            ("<!-- quorate: language = 2, nodes = ['all'] -->", "cannot name a node"),
-            ("<!-- quorate: language = 2, image = 'a', packages = [] -->", "`image` excludes"),
-            ("<!-- quorate: language = 2, image = 'a', ssh = true -->", "`ssh` needs Debian's"),
+            ("<!-- quorate: language = 1 -->", "convert` rewrites version 1"),
+            ("<!-- quorate: fences = { a = 'b' } -->", "expected run, output or file"),
+            ("<!-- quorate: voters = 1, systemd = true -->", "`systemd` does not work on nodes"),
+            ("<!-- quorate: nodes = ['a', 'a'] -->", "`a` appears twice"),
+            ("<!-- quorate: nodes = ['all'] -->", "cannot name a node"),
+            ("<!-- quorate: image = 'a', packages = [] -->", "`image` excludes"),
+            ("<!-- quorate: image = 'a', ssh = true -->", "`ssh` needs Debian's"),
             (
                 "<!-- quorate: cluster = \"page\", isolation = \"page\" -->",
                 "`cluster` and `isolation` mean the same; remove one",
             ),
-            ("<!-- quorate nodes = 3 -->", "must start with `<!-- quorate:`"),
-            ("<!-- quorate: nodes = 3", "does not end with `-->`"),
-            ("<!-- quorate: nodes = -->", "chapter header: "),
+            ("<!-- quorate nodes = 3 -->", "starts with `<!-- quorate: `"),
+            ("<!-- quorate: nodes = 3", "is not closed"),
+            ("<!-- quorate: nodes = -->", "header: "),
         ] {
             let problems = read(line).expect_err(line);
             assert!(problems.iter().any(|text| text.contains(expected)), "{line}: {problems:?}");
-            assert!(problems.iter().all(|text| text.starts_with("book/src/a.md:1: ")));
+            assert!(problems.iter().all(|text| text.starts_with("c.md:1: ")));
         }
     }
 }

@@ -6,8 +6,9 @@ use std::sync::LazyLock;
 use regex::Regex;
 
 use super::block::Skipped;
+use super::header::FenceKind;
 use super::syntax::Command;
-use super::{Frame, Problem, Source};
+use super::{Frame, Header, Problem, Source};
 
 /// The start and the end of a comment, in HTML, MDX and Liquid.
 const COMMENTS: [(&str, &str); 4] =
@@ -18,6 +19,11 @@ const OTHER_SHELLS: [&str; 6] = ["zsh", "ksh", "fish", "terminal", "shellsession
 
 /// The directives of MyST whose argument is the language of their code.
 const CODE_DIRECTIVES: [&str; 4] = ["code", "code-block", "code-cell", "sourcecode"];
+
+/// Blocks of these languages are evidently no commands.
+const DATA: &str = "apache apacheconf cfg conf config css csv diff dotenv env haproxy hcl html ini \
+    j2 jinja jinja2 json json5 jsonc log markdown md nginx output properties systemd toml xml yaml \
+    yml";
 
 /// Readers would type blocks of these languages into a client.
 pub(crate) const FOR_CLIENTS: [&str; 5] = ["sql", "mysql", "psql", "pgsql", "redis"];
@@ -38,6 +44,13 @@ pub(crate) struct Part {
     pub(crate) is_closed: bool,
     /// The options of a MyST directive, such as `:caption: A`. Their lines in the body are empty.
     pub(crate) options: Vec<(String, String)>,
+    /// What the key `fences` says about its language.
+    pub(crate) declared: Option<FenceKind>,
+}
+
+/// Whether a line may start or end a code block.
+pub(crate) fn is_fence(line: &str) -> bool {
+    ["```", "~~~"].iter().any(|mark| line.trim_start().starts_with(mark))
 }
 
 /// Splits a line after its indentation, and after the signs of quotations and lists.
@@ -67,7 +80,7 @@ fn inside<'l>(prefix: &str, line: &'l str) -> Option<&'l str> {
 }
 
 impl Part {
-    fn new(open: usize, prefix: &str, mark: &str, info: &str) -> Part {
+    pub(super) fn new(open: usize, prefix: &str, mark: &str, info: &str) -> Part {
         let frame = Frame { prefix: prefix.to_owned(), mark: mark.to_owned(), body: Vec::new() };
         Part {
             span: (open, open),
@@ -75,14 +88,16 @@ impl Part {
             frame,
             is_closed: false,
             options: Vec::new(),
+            declared: None,
         }
     }
 
     /// The fenced block that starts at this line. It is not closed if another one starts in it.
     pub(crate) fn fence(lines: &[String], open: usize) -> Option<Part> {
         let (prefix, text) = margin(lines.get(open)?);
-        let (before, mark, info) = super::unseen::fence(text)?;
-        if !before.is_empty() || (mark.starts_with('`') && info.contains('`')) {
+        let info = text.trim_start_matches(if text.starts_with('`') { '`' } else { '~' });
+        let mark = &text[..text.len() - info.len()];
+        if mark.len() < 3 || (mark.starts_with('`') && info.contains('`')) {
             return None;
         }
         let mut part = Part::new(open, prefix, mark, info.trim());
@@ -103,8 +118,23 @@ impl Part {
         Some(part)
     }
 
+    /// All fenced blocks, also those in comments.
+    pub(crate) fn fences(lines: &[String]) -> impl Iterator<Item = Part> {
+        let mut next = 0;
+        std::iter::from_fn(move || {
+            let code = (next..lines.len()).find_map(|line| Part::fence(lines, line))?;
+            next = code.span.1 + 1;
+            Some(code)
+        })
+    }
+
+    /// The block with the kind that this header gives its language.
+    pub(crate) fn declared_by(self, header: &Header) -> Part {
+        Part { declared: header.fences.get(&self.language()).copied(), ..self }
+    }
+
     /// The name of a MyST directive, as in a fence with `{code-block} bash`.
-    fn directive(&self) -> Option<&str> {
+    pub(super) fn directive(&self) -> Option<&str> {
         let (name, _) = self.info.strip_prefix('{')?.split_once('}')?;
         name.chars().all(|c| c.is_ascii_lowercase() || c == '-').then_some(name)
     }
@@ -287,7 +317,28 @@ impl Part {
     }
 
     pub(crate) fn is_shell(&self) -> bool {
-        SHELLS.contains(&self.language().as_str())
+        let is_usual = || SHELLS.contains(&self.language().as_str());
+        self.declared.map_or_else(is_usual, |kind| kind == FenceKind::Run)
+    }
+
+    /// The title of the block, as in `title="/etc/shop.conf"`.
+    pub(crate) fn title(&self) -> Option<&str> {
+        let title = self.info.split_once("title=\"").and_then(|(_, rest)| rest.split('"').next());
+        title.or(self.option("caption"))
+    }
+
+    /// Whether the fence names a language for data, or has no language and only settings.
+    pub(crate) fn is_data(&self) -> bool {
+        static SETTING: LazyLock<Regex> = LazyLock::new(|| {
+            Regex::new(r#"^\s*(?:[\w.-]+ += |"?[\w.-]+"?:(?: |$)|\[\S+\]$|[\[\]{},\s]+$)"#)
+                .expect("a constant")
+        });
+        let language = self.stated_language();
+        let is_setting = |line: &String| is_remark(line) || SETTING.is_match(line);
+        !self.looks_runnable()
+            && (DATA.split(' ').any(|name| name == language)
+                || self.is_container()
+                || (self.is_bare() && self.frame.body.iter().all(is_setting)))
     }
 
     /// The language of the code, even in a directive.
@@ -303,7 +354,7 @@ impl Part {
     /// Whether the fence names any shell. Only those of [`Part::is_shell`] run without a mark.
     pub(crate) fn names_shell(&self) -> bool {
         let language = self.stated_language();
-        SHELLS.iter().chain(&OTHER_SHELLS).any(|shell| *shell == language)
+        self.is_shell() || SHELLS.iter().chain(&OTHER_SHELLS).any(|shell| *shell == language)
     }
 
     /// Whether the fence holds a note, a tab or a diagram instead of code.
@@ -315,7 +366,8 @@ impl Part {
 
     /// Whether the block has commands, but its fence names no shell, so that a mark must decide.
     pub(crate) fn needs_mark(&self) -> bool {
-        !self.is_shell() && self.is_transcript() && self.directive().is_none()
+        let is_known = self.is_shell() || self.declared.is_some() || self.directive().is_some();
+        !is_known && self.is_transcript()
     }
 
     /// Whether the fence names no real language.
@@ -341,7 +393,7 @@ impl Part {
             || (self.is_bare() && looks_like_command(&first_command(&self.frame.body)))
             || first.is_some_and(|line| client_prompt(line).is_some())
             || self.words().take(if is_tab { 8 } else { 2 }).any(is_shell)
-            || (is_tab && self.frame.body.iter().any(|line| super::plain::is_fence(line)))
+            || (is_tab && self.frame.body.iter().any(|line| is_fence(line)))
     }
 
     /// Whether the block names no language, and has the shape of SQL or of a command of `psql`.

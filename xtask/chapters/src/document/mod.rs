@@ -1,19 +1,17 @@
-//! Reads the code blocks of a chapter, and reports every mistake with its line number.
+//! Reads the blocks of a page, and reports every mistake with its line number.
 
 pub(crate) mod attributes;
 pub mod block;
+pub(crate) mod braces;
 pub(crate) mod colour;
 pub(crate) mod databases;
-pub(crate) mod dialect;
 pub(crate) mod doubts;
 pub(crate) mod edit;
 mod figures;
 pub mod header;
-pub(crate) mod marks;
+pub mod marks;
 pub(crate) mod markup;
-pub(crate) mod own_programs;
 pub(crate) mod pattern;
-pub(crate) mod plain;
 pub mod problem;
 pub(crate) mod redact;
 pub(crate) mod sequence;
@@ -22,30 +20,24 @@ pub mod source;
 pub(crate) mod syntax;
 #[cfg(test)]
 pub(crate) mod tests;
-mod unseen;
 pub(crate) mod values;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use pulldown_cmark::{CodeBlockKind, Event, Parser, Tag};
 use sha2::{Digest, Sha256};
 
 use self::attributes::Attribute;
 pub use self::block::{Action, Block, Chapter, Console, Mode, Place, Step};
-use self::block::{Capture, Fence, InPage, Saving, Stderr};
+use self::block::{Capture, InPage, Saving, Stderr};
 pub(crate) use self::block::{Finding, Frame, Layout, Role, Shown};
-use self::dialect::PathStart;
-pub(crate) use self::dialect::{Dialect, Lifetime};
 pub(crate) use self::edit::Edit;
 pub use self::figures::{Clip, Made, Picture};
-pub(crate) use self::header::{Header, Language, Making, Need};
-use self::own_programs::OwnPrograms;
+pub(crate) use self::header::{Header, Making, Need};
 pub(crate) use self::pattern::{Match, Op, Pattern};
 pub(crate) use self::problem::{At, Problem, printable};
 pub(crate) use self::redact::Rules;
 pub(crate) use self::source::Source;
-use lab::project::CHAPTER_HEADER;
 
 /// Time between two attempts of an `eventually` block.
 const EVERY: Duration = Duration::from_millis(200);
@@ -53,89 +45,15 @@ const EVERY: Duration = Duration::from_millis(200);
 /// The width and the height of the terminal for `tty` without a size.
 const TERMINAL: (u16, u16) = (80, 24);
 
-/// Reads a chapter. `defaults` holds the keys of the header that `book.toml` sets.
-pub fn chapter(
-    name: &str,
-    source: Source,
-    defaults: &toml::Table,
-) -> Result<Chapter, Vec<Problem>> {
-    let source = plain::set_aside(source).map_err(|problem| vec![problem])?;
-    let first = source.lines.first().map_or("", String::as_str);
-    let mut header = header::parse(first, &source.at(0), defaults)?;
-    let text = source.text();
-    let starts = line_starts(&text);
-    let (mut blocks, mut fences) = (Vec::new(), Vec::new());
-    let (mut problems, mut spans) = (Vec::new(), Vec::new());
-    for (event, range) in Parser::new(&text).into_offset_iter() {
-        let open = line_of(&starts, range.start);
-        if let Event::Html(html) | Event::InlineHtml(html) = &event
-            && html.trim_start().starts_with(CHAPTER_HEADER)
-            && open > 0
-        {
-            let text = "a chapter header must be on the first line, and marks work only in pages";
-            problems.push(Problem::new(source.at(open), text));
-        }
-        let Event::Start(Tag::CodeBlock(CodeBlockKind::Fenced(info))) = event else { continue };
-        let close = line_of(&starts, range.end.saturating_sub(1).max(range.start));
-        fences.push(Fence { at: source.at(open), digest: digest(&source.lines[open..=close]) });
-        spans.push((open, close));
-        match block(&source, &header, &info, open, close) {
-            Ok(block) => blocks.extend(block),
-            Err(more) => problems.extend(more),
-        }
-    }
-    let skipped = unseen::skipped(&source, &blocks, &OwnPrograms::of(&header, &blocks));
-    if header.making == Making::Nothing && !skipped.is_empty() {
-        problems.extend(unseen::near_header(&source));
-    }
-    if !is_ordinary_page(&header) {
-        problems.extend(unseen::problems(&source, &spans));
-        let is_prose = |line: &usize| {
-            !source.lines[*line].starts_with("    ")
-                && !spans.iter().any(|(open, close)| (open..=close).contains(&line))
-        };
-        let prose = (0..source.lines.len()).filter(is_prose);
-        problems.extend(prose.filter_map(|line| markup::foreign_mark(&source, line)));
-    }
-    // mdBook gets the other pages as they are, and expands their includes.
-    let is_left_alone = is_ordinary_page(&header) && blocks.is_empty();
-    if !header.dialect.is_explicit && !is_left_alone {
-        problems.extend(unseen::includes(&source, &blocks));
-    }
-    problems.extend(sequence::resolve(&header, &mut blocks));
-    for block in &blocks {
-        if let Action::Recording(clip) = &block.action {
-            problems.extend(clip.blocks(&blocks, block).err());
-        }
-    }
-    let cuts = |block: &Block| {
-        matches!(&block.action, Action::Event { event, .. }
-            if !matches!(event.kind, lab::EventKind::Power(_)))
-    };
-    if blocks.iter().any(cuts) && !header.needs.contains(&Need::Partition) {
-        header.needs.push(Need::Partition);
-    }
-    let name = name.to_owned();
-    if problems.is_empty() {
-        Ok(Chapter { name, header, source, blocks, fences, skipped })
-    } else {
-        problems.sort_by(|a, b| a.at.cmp(&b.at));
-        Err(problems)
-    }
-}
-
-/// Whether a page has no header in a book of version 2. Such a book may have been written without
-/// this tool, so its `console` blocks are only text.
-fn is_ordinary_page(header: &Header) -> bool {
-    !header.dialect.is_explicit && header.making == Making::Nothing
-}
+/// The end of a line that only plain Markdown shows. [`crate::render::plain`] writes such lines.
+pub(crate) const ONLY_PLAIN: &str = " <!-- plain -->";
 
 /// Reports block IDs that occur more than once in the book. Each ID must identify the recorded
 /// output of a single block.
 pub(crate) fn duplicate_ids(chapters: &[Chapter]) -> Vec<Problem> {
     let mut seen: BTreeMap<&str, &At> = BTreeMap::new();
     let mut problems = Vec::new();
-    for block in chapters.iter().flat_map(|chapter| &chapter.blocks) {
+    for block in chapters.iter().flat_map(Chapter::own_blocks) {
         let Some(id) = block.id.as_deref() else { continue };
         if let Some(before) = seen.insert(id, &block.at) {
             let text = format!("duplicate id `{id}`, first at {before}");
@@ -145,70 +63,7 @@ pub(crate) fn duplicate_ids(chapters: &[Chapter]) -> Vec<Problem> {
     problems
 }
 
-fn line_starts(text: &str) -> Vec<usize> {
-    std::iter::once(0).chain(text.match_indices('\n').map(|(at, _)| at + 1)).collect()
-}
-
-fn line_of(starts: &[usize], offset: usize) -> usize {
-    starts.partition_point(|start| *start <= offset).saturating_sub(1)
-}
-
-/// Parses one code block. Returns `None` if the block has no attributes.
-fn block(
-    source: &Source,
-    header: &Header,
-    info: &str,
-    open: usize,
-    close: usize,
-) -> Result<Option<Block>, Vec<Problem>> {
-    let at = source.at(open);
-    let language = info.split([' ', '{']).next().unwrap_or_default().to_owned();
-    let is_console = info.trim().eq_ignore_ascii_case("console");
-    if is_ordinary_page(header) && !attributes::has_known_word(info) {
-        return Ok(None);
-    }
-    let attributes = match attributes::parse(info, &at)? {
-        Some(attributes) => attributes,
-        None if is_ordinary_page(header) || !unseen::is_for_toolkit(info) => return Ok(None),
-        None if !header.dialect.is_explicit && is_console => Vec::new(),
-        None => {
-            let text = "a console block needs `{node=h1 id=name}`, or `{norun reason=\"...\"}`";
-            return Err(vec![Problem::new(at, text)]);
-        }
-    };
-    let one = |message: &str| Err(vec![Problem::new(at.clone(), message)]);
-    let (prefix, mark, _) = unseen::fence(&source.lines[open]).unwrap_or_default();
-    if !prefix.chars().all(|c| c.is_ascii_digit() || " -*+.)".contains(c)) {
-        return one("a block with attributes cannot be in a quotation, or be indented with tabs");
-    }
-    if close <= open || !source.lines[close].trim_start_matches(' ').starts_with(mark) {
-        return one("the code block is not closed");
-    }
-    if source.at(close).file != at.file {
-        return one("the code block ends in another file");
-    }
-    let unindented = |line: &String| {
-        let spaces = line.len() - line.trim_start_matches(' ').len();
-        line[spaces.min(prefix.len())..].to_owned()
-    };
-    let body = source.lines[open + 1..close].iter().map(unindented).collect();
-    let frame = Frame { prefix: prefix.to_owned(), mark: mark.to_owned(), body };
-    Reader {
-        source,
-        header,
-        at: &at,
-        attributes,
-        open,
-        close,
-        frame,
-        in_page: None,
-        problems: Vec::new(),
-    }
-    .read(language)
-    .map(Some)
-}
-
-/// Parses a code block and collects every mistake in it.
+/// Turns the words of a mark into a block, and collects every mistake in them.
 struct Reader<'a> {
     source: &'a Source,
     header: &'a Header,
@@ -217,7 +72,8 @@ struct Reader<'a> {
     open: usize,
     close: usize,
     frame: Frame,
-    /// The commands and settings of a block in a page, which has its own syntax for them.
+    rules: &'a Rules,
+    /// The commands, if the block has any.
     in_page: Option<(Vec<Step>, InPage)>,
     problems: Vec<Problem>,
 }
@@ -227,13 +83,7 @@ impl Reader<'_> {
         let hide = self.flag("hide");
         let id = self.id();
         let mut place = self.place();
-        let dialect = self.header.dialect;
-        for key in ["event", "picture", "mode", "owner"] {
-            if !dialect.has_events && self.take(key).is_some() {
-                self.wrong(&format!("attribute `{key}` needs `language = 2` in the header"));
-            }
-        }
-        if !dialect.is_explicit && place == Place::Nowhere {
+        if place == Place::Nowhere {
             place = self.default_place();
         }
         let action = if self.has("file") {
@@ -253,24 +103,14 @@ impl Reader<'_> {
         } else if let Some(made) = self.made() {
             Action::Made { made, caption: self.text("caption").unwrap_or_default() }
         } else if self.flag("norun") {
-            self.not_run()
+            Action::NotRun(self.text("reason").unwrap_or_default())
         } else {
             self.console(&place)
         };
-        let before = self.source.plain.get(&self.open).and_then(|(_, lines)| lines.last());
-        let is_in_comment = before.is_some_and(|line| line.trim() == CHAPTER_HEADER);
-        if is_in_comment && !hide && !self.body().is_empty() && matches!(action, Action::Console(_))
-        {
-            self.wrong("commands in a comment need `hide`");
-        }
         let runs = action.has_output();
-        // In version 2, `accept` adds the ID.
-        if !hide && runs && id.is_none() && dialect.is_explicit {
-            self.wrong("the block has no id; give it `id=some-name`");
-        }
         let stops = matches!(&action, Action::Console(Console { mode: Mode::Stop { .. }, .. }));
         let is_recording = matches!(action, Action::Recording(_));
-        if place == Place::Nowhere && runs && (dialect.is_explicit || !stops) && !is_recording {
+        if place == Place::Nowhere && runs && !stops && !is_recording {
             self.wrong("the block has neither `host` nor `node=`");
         }
         let asks_agent = matches!(
@@ -286,7 +126,7 @@ impl Reader<'_> {
             );
         }
         if matches!(action, Action::Provenance) && !self.body().is_empty() {
-            self.wrong("the body of a `provenance` block must be empty: the build writes it");
+            self.wrong("`provenance` has no further lines: the build writes it");
         }
         if let (Place::Host, Action::Console(console)) = (&place, &action) {
             let foreign = console.steps.iter().any(|s| !s.command.starts_with("cargo xtask "));
@@ -300,16 +140,27 @@ impl Reader<'_> {
             }
         }
         for left in std::mem::take(&mut self.attributes) {
-            self.wrong(&format!("attribute `{}` has no meaning in this block", left.key));
+            self.wrong(&format!("word `{}` has no meaning in this block", left.key));
         }
         if !self.problems.is_empty() {
             return Err(self.problems);
         }
-        let digest = digest(&self.source.lines[self.open..=self.close]);
         let span = (self.open, self.close);
-        let (at, frame) = (self.at.clone(), self.frame);
-        let shown_at = (!hide).then_some(self.open);
-        Ok(Block { at, span, shown_at, frame, language, id, digest, hide, place, action })
+        Ok(Block {
+            at: self.at.clone(),
+            span,
+            extent: span,
+            shown_at: None,
+            frame: self.frame,
+            language,
+            rules: self.rules.within(id.as_deref().unwrap_or_default()),
+            id,
+            key: None,
+            digest: String::new(),
+            hide,
+            place,
+            action,
+        })
     }
 
     fn wrong(&mut self, message: &str) {
@@ -328,7 +179,7 @@ impl Reader<'_> {
     fn flag(&mut self, key: &str) -> bool {
         let found = self.take(key);
         if found.as_ref().is_some_and(|attribute| attribute.value.is_some()) {
-            self.wrong(&format!("attribute `{key}` takes no value"));
+            self.wrong(&format!("word `{key}` takes no value"));
         }
         found.is_some()
     }
@@ -336,7 +187,7 @@ impl Reader<'_> {
     fn text(&mut self, key: &str) -> Option<String> {
         let found = self.take(key)?;
         if found.value.as_deref().unwrap_or_default().is_empty() {
-            self.wrong(&format!("attribute `{key}` needs a value"));
+            self.wrong(&format!("word `{key}` needs a value"));
         }
         found.value
     }
@@ -346,7 +197,7 @@ impl Reader<'_> {
         match header::parse_duration(&text) {
             Ok(duration) => Some(duration),
             Err(error) => {
-                self.wrong(&format!("attribute `{key}`: {error}"));
+                self.wrong(&format!("word `{key}`: {error}"));
                 None
             }
         }
@@ -386,7 +237,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Where a block of version 2 runs if it does not say so. A block with `stop` gets the node of
+    /// Where a block runs if it does not say so. A block with `stop` gets the node of
     /// its background command later.
     fn default_place(&self) -> Place {
         let runs_nowhere =
@@ -421,7 +272,7 @@ impl Reader<'_> {
             Ok(event) => Action::Event { event, words, is_reset },
             Err(why) => {
                 self.wrong(&format!(
-                    "attribute `event`: {why}; write it like event=\"kill web\", with kill, stop, \
+                    "`event`: {why}; write it like `event kill web`, with kill, stop, \
                      start, restart, pause, unpause, isolate, partition, heal or reset"
                 ));
                 Action::NotRun(String::new())
@@ -454,26 +305,15 @@ impl Reader<'_> {
     }
 
     fn file(&mut self, place: &Place) -> Action {
-        let Dialect { has_marks, paths, .. } = self.header.dialect;
-        let has_no_path = |word: &Attribute| word.key == "file" && word.value.is_none();
-        let is_inline = has_marks && self.attributes.iter().any(has_no_path);
-        let path = if is_inline {
-            self.take("file");
-            format!("at line {}", self.open + 1)
-        } else {
-            self.text("file").unwrap_or_default()
-        };
-        if !self.body().is_empty() && !has_marks {
-            self.wrong("the block is not closed before the next one");
+        let path = self.take("file").and_then(|word| word.value);
+        let is_inline = path.is_none();
+        if path.as_ref().is_some_and(|path| path.starts_with('/')) {
+            self.wrong("`file` must be relative to the page");
         }
-        let (start, may_go_up) = match paths {
-            PathStart::Project => ("the repository's root, without `..`", false),
-            PathStart::Book => ("the book's directory", true),
-            PathStart::Page => ("the page", true),
+        let path = match path {
+            Some(path) => source::beside(&self.at.file, &path),
+            None => format!("at line {}", self.open + 1),
         };
-        if path.starts_with('/') || (!may_go_up && path.split('/').any(|part| part == "..")) {
-            self.wrong(&format!("`file` must be relative to {start}"));
-        }
         let lines = self.text("lines").and_then(|text| {
             let found = range(&text);
             if found.is_none() {
@@ -500,7 +340,7 @@ impl Reader<'_> {
         Action::File(Shown { path, is_inline, to, lines, mode, owner, saving: self.saving() })
     }
 
-    /// The words `append` and `replace` of a page.
+    /// The words `append` and `replace`.
     fn saving(&mut self) -> Saving {
         match (self.flag("append"), self.take("replace").map(|word| word.value)) {
             (false, None) => Saving::Whole,
@@ -536,16 +376,6 @@ impl Reader<'_> {
         }
     }
 
-    fn not_run(&mut self) -> Action {
-        match self.text("reason") {
-            Some(reason) => Action::NotRun(reason),
-            None => {
-                self.wrong("`norun` needs `reason=\"...\"`");
-                Action::NotRun(String::new())
-            }
-        }
-    }
-
     fn console(&mut self, place: &Place) -> Action {
         let mode = match (self.text("bg"), self.text("stop")) {
             (Some(_), Some(_)) => {
@@ -560,10 +390,12 @@ impl Reader<'_> {
             }
             (None, None) => Mode::Run,
         };
-        let exit = self.exit();
+        let exits = self.exits();
+        let exit = exits.last().copied();
         let eventually = self.duration("eventually");
         let every = self.duration("every").unwrap_or(EVERY);
         let timeout = self.duration("timeout").unwrap_or(self.header.command_timeout);
+        let is_exact = self.attributes.contains(&Attribute::of_word("match=exact".to_owned()));
         let how = self.how();
         let streams = [("join", Stderr::Join), ("split", Stderr::Split), ("drop", Stderr::Drop)];
         let stderr = self.choice("stderr", &streams, Stderr::Join);
@@ -582,36 +414,20 @@ impl Reader<'_> {
         if stderr != Stderr::Join && (terminal.is_some() || mode != Mode::Run) {
             self.wrong("`stderr` cannot be combined with `bg`, `stop` or `tty`");
         }
-        let exit = exit.unwrap_or(Some(0));
-        let (steps, page) = match self.in_page.take() {
-            Some((mut steps, page)) => {
-                steps.last_mut().into_iter().for_each(|last| last.exit = exit);
-                (steps, Some(Box::new(page)))
-            }
-            None => (self.steps(&mode, exit), None),
-        };
-        let is_half = |step: &&Step| {
-            page.is_none()
-                && step.exit == Some(0)
-                && syntax::Command::of(&step.command).runs_in_part()
-        };
-        for step in steps.iter().filter(is_half).filter(|_| *place != Place::Host) {
-            let text = "the command is not complete; start each of its further lines with `> `";
-            self.problems.push(Problem::new(self.source.at(step.line), text));
+        let (mut steps, page) = self.in_page.take().unwrap_or_default();
+        if exits.len() > 1 && exits.len() != steps.len() {
+            self.wrong("a list in `exit` needs one code for each command");
         }
-        if self.header.dialect.shares_shell() {
-            if steps.len() > 1 && mode != Mode::Run && page.is_none() {
-                self.wrong("`bg` needs exactly one command; join several with `&&`");
-            }
-        } else if steps.len() != 1 && (eventually.is_some() || mode != Mode::Run) {
-            self.wrong("`eventually`, `bg` and `stop` need exactly one command");
+        let exits = if exits.is_empty() { vec![Some(0)] } else { exits };
+        for (step, exit) in steps.iter_mut().rev().zip(exits.into_iter().rev()) {
+            step.exit = exit;
         }
         let nodes = match place {
             Place::Nodes(nodes) => nodes.as_slice(),
             Place::All => &self.header.names,
             Place::Host | Place::Nowhere => &[],
         };
-        let has_labels = nodes.len() > 1 && self.header.dialect.shows_real_values;
+        let has_labels = nodes.len() > 1;
         let labels = nodes.iter().filter(|_| has_labels).map(|node| format!("{node}:")).collect();
         Action::Console(Console {
             steps,
@@ -628,7 +444,7 @@ impl Reader<'_> {
             labels,
             is_lenient: self.flag("lenient"),
             http: self.http(),
-            page,
+            page: Box::new(InPage { is_exact, ..page }),
         })
     }
 
@@ -689,71 +505,14 @@ impl Reader<'_> {
         }
     }
 
-    /// Parses the attribute `exit`. Returns `None` if the block has no such attribute, and
-    /// `Some(None)` for `exit=any`.
-    fn exit(&mut self) -> Option<Option<i64>> {
-        let text = self.text("exit")?;
-        if text == "any" {
-            return Some(None);
-        }
-        let number = text.parse().ok();
-        if number.is_none() {
+    /// The codes in the word `exit`, with `None` for `any`.
+    fn exits(&mut self) -> Vec<Option<i64>> {
+        let Some(text) = self.text("exit") else { return Vec::new() };
+        let code = |word: &str| if word == "any" { Ok(None) } else { word.parse().map(Some) };
+        text.split(',').map(code).collect::<Result<_, _>>().unwrap_or_else(|_| {
             self.wrong(&format!("`exit={text}` is neither a number nor `any`"));
-        }
-        Some(number)
-    }
-
-    /// Splits the block's body into commands. Each line that begins with `$ ` starts a new command.
-    /// `exit` is the expected exit code of the last command.
-    fn steps(&mut self, mode: &Mode, exit: Option<i64>) -> Vec<Step> {
-        let mut steps: Vec<Step> = Vec::new();
-        let body = self.body().to_vec();
-        if matches!(mode, Mode::Stop { .. }) {
-            steps.push(Step { expected: body, exit, ..Step::new(String::new(), self.open) });
-            self.patterns(&steps);
-            return steps;
-        }
-        for (offset, text) in body.iter().enumerate() {
-            let line = self.open + 1 + offset;
-            if let Some(command) = text.strip_prefix("$ ") {
-                steps.push(Step::new(command.trim_end().to_owned(), line));
-            } else if let Some(step) = steps.last_mut() {
-                // Editors remove the space from an empty line of a here-document.
-                let is_bare = text == ">" && self.header.dialect.shares_shell();
-                match text.strip_prefix("> ").or(is_bare.then_some("")) {
-                    Some(more) if step.expected.is_empty() => {
-                        step.command.push('\n');
-                        step.command.push_str(more);
-                        step.first = line + 1;
-                    }
-                    _ => step.expected.push(text.clone()),
-                }
-            } else {
-                self.wrong("the first line of a console block must start with `$ `");
-                return steps;
-            }
-        }
-        match steps.last_mut() {
-            Some(last) => last.exit = exit,
-            None => self.wrong("the block has no command"),
-        }
-        for step in &mut steps {
-            let code = step.expected.last().and_then(|line| line.strip_prefix("? "));
-            if let Some(code) = code.and_then(|code| code.parse().ok()) {
-                step.exit = Some(code);
-                step.expected.pop();
-            }
-        }
-        self.patterns(&steps);
-        steps
-    }
-
-    fn patterns(&mut self, steps: &[Step]) {
-        for step in steps {
-            if let Err((line, why)) = Pattern::parse(&step.expected) {
-                self.problems.push(Problem::new(self.source.at(step.first + line), why));
-            }
-        }
+            Vec::new()
+        })
     }
 }
 

@@ -6,12 +6,12 @@
 //! existing placeholder.
 
 use std::collections::BTreeMap;
-use std::sync::LazyLock;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use regex::Regex;
 use serde::Deserialize;
 
-use super::{Language, colour};
+use super::{colour, sum};
 
 /// One rule of `book/redactions.toml`.
 #[derive(Clone, Debug)]
@@ -39,7 +39,7 @@ pub(crate) struct Rule {
 pub(crate) struct Piece {
     /// The text that is compared with the chapter.
     pub(crate) compared: String,
-    /// The text that a page of version 2 shows.
+    /// The text that readers see.
     pub(crate) shown: String,
     pub(crate) kind: PieceKind,
 }
@@ -64,10 +64,14 @@ impl Piece {
 /// All rules, in order.
 #[derive(Clone, Debug)]
 pub(crate) struct Rules {
-    rules: Vec<Rule>,
-    placeholder: Regex,
-    /// The `vary=` of a page. It applies first, and only once, so that `^` keeps its meaning.
+    rules: Arc<[Rule]>,
+    placeholder: Arc<Regex>,
+    /// The `vary=` of a block. It applies first, and only once, so that `^` keeps its meaning.
     vary: Vec<Rule>,
+    /// The chapter and the block. A rule that is limited to another one is skipped.
+    places: Vec<String>,
+    /// A digest of the file.
+    pub(crate) sum: String,
 }
 
 #[derive(Deserialize)]
@@ -100,48 +104,67 @@ pub(crate) struct Memory {
     pub(crate) fired: BTreeMap<String, usize>,
 }
 
-impl Default for Rules {
-    /// The rules for a block of a page. They number no values, because a page does not show all
-    /// output.
-    fn default() -> Rules {
-        static BUILT_IN: LazyLock<Rules> =
-            LazyLock::new(|| Rules::of_book(None, Language::Two).expect("a constant"));
-        let mut all = BUILT_IN.clone();
-        all.rules.iter_mut().for_each(|rule| rule.numbered = false);
-        all
-    }
-}
-
 impl Rules {
-    /// The rules for a chapter of this version. `own` is the text of the book's rule file.
-    pub(crate) fn of_book(own: Option<&str>, language: Language) -> Result<Rules, String> {
-        let built_in = match (language, own) {
-            (Language::One, Some(_)) => "",
-            (Language::One, None) => include_str!("rules-1.toml"),
-            (Language::Two, _) => include_str!("rules-2.toml"),
-        };
-        let mut rules = Rules::parse(own.unwrap_or_default())?.rules;
-        let built_in = Rules::parse(built_in)?.rules.into_iter();
-        rules.extend(built_in.map(|rule| Rule { is_built_in: true, ..rule }));
-        Rules::new(rules)
+    /// The rules in the text of a `redactions.toml`, and then the built-in ones. Errors say which
+    /// rule is wrong and why.
+    pub(crate) fn parse(text: &str) -> Result<Rules, String> {
+        // All pages of a book have the same rules, whose expressions are slow to compile.
+        static KNOWN: Mutex<BTreeMap<String, Rules>> = Mutex::new(BTreeMap::new());
+        let mut known = KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(rules) = known.get(text) {
+            return Ok(rules.clone());
+        }
+
+        let rules = [Rules::read(text, false)?, Rules::read(include_str!("rules.toml"), true)?];
+        let rules: Arc<[Rule]> = rules.into_iter().flatten().collect();
+        let stems = Vec::from_iter(rules.iter().map(|rule| rule.stem.as_str())).join("|");
+        let placeholder =
+            Regex::new(&format!(r"\[({stems})[0-9]*\]")).map_err(|error| error.to_string())?;
+        let (placeholder, sum) = (Arc::new(placeholder), sum(text.as_bytes()));
+        let rules = Rules { rules, placeholder, vary: Vec::new(), places: Vec::new(), sum };
+        known.insert(text.to_owned(), rules.clone());
+        Ok(rules)
+    }
+
+    /// Also applies the rules that are limited to this chapter or block.
+    pub(crate) fn within(&self, place: &str) -> Rules {
+        let mut rules = self.clone();
+        rules.places.push(place.to_owned());
+        rules
     }
 
     /// Also masks the first group of this expression.
-    pub(crate) fn vary(&mut self, regex: Option<Regex>) {
-        let (name, stem) = ("vary".to_owned(), "VARY".to_owned());
-        self.vary.extend(regex.map(|regex| Rule { name, regex, stem, ..self.rules[0].clone() }));
+    pub(crate) fn vary(&mut self, regex: Regex) {
+        self.vary.push(Rule {
+            name: "vary".to_owned(),
+            regex,
+            stem: "VARY".to_owned(),
+            numbered: false,
+            scope: None,
+            hide: false,
+            is_built_in: true,
+        });
     }
 
-    /// A line of a page, as it is compared.
+    /// A line of a page, as it is compared. Its values get no numbers, because a page does not show
+    /// all output.
     pub(crate) fn masked(&self, line: &str) -> String {
         if line.trim() == "..." {
             return "...".to_owned();
         }
-        self.line(line.trim_end(), &[], &mut Memory::default())
+        let text = |piece: Piece| match piece.kind {
+            PieceKind::Value => self.without_numbers(piece.compared.trim_end()),
+            PieceKind::Text | PieceKind::Placeholder => piece.compared,
+        };
+        self.pieces(line.trim_end(), &mut Memory::default()).into_iter().map(text).collect()
     }
 
-    /// Reads the rule file. Errors say which rule is wrong and why.
-    pub(crate) fn parse(text: &str) -> Result<Rules, String> {
+    /// A line with `[ID]` for each `[ID1]`.
+    pub(crate) fn without_numbers(&self, line: &str) -> String {
+        self.placeholder.replace_all(line, "[$1]").into_owned()
+    }
+
+    fn read(text: &str, is_built_in: bool) -> Result<Vec<Rule>, String> {
         let file: File = toml::from_str(text).map_err(|error| error.to_string())?;
         let mut rules = Vec::new();
         for entry in file.rule {
@@ -154,18 +177,9 @@ impl Rules {
                 return Err(bad("`stem` must be upper-case letters".into()));
             }
             let Entry { name, stem, numbered, scope, hide, .. } = entry;
-            rules.push(Rule { name, regex, stem, numbered, scope, hide, is_built_in: false });
+            rules.push(Rule { name, regex, stem, numbered, scope, hide, is_built_in });
         }
-        Rules::new(rules)
-    }
-
-    fn new(rules: Vec<Rule>) -> Result<Rules, String> {
-        let stems: Vec<&str> = rules.iter().map(|rule| rule.stem.as_str()).collect();
-        // Without rules, there are no placeholders, so use a character class that matches nothing.
-        let stems = if stems.is_empty() { "[^\\s\\S]".into() } else { stems.join("|") };
-        let placeholder =
-            Regex::new(&format!(r"\[(?:{stems})[0-9]*\]")).map_err(|error| error.to_string())?;
-        Ok(Rules { rules, placeholder, vary: Vec::new() })
+        Ok(rules)
     }
 
     /// The names of the rules that are not limited to a chapter or block, in order. When the whole
@@ -187,40 +201,33 @@ impl Rules {
     }
 
     /// Whether the line has a value that no page may show.
-    pub(crate) fn hides(&self, line: &str, places: &[&str]) -> bool {
-        self.shown(line, places) != line
+    pub(crate) fn hides(&self, line: &str) -> bool {
+        self.shown(line) != line
     }
 
     /// Drops the colours of a line if they keep a rule from hiding a value.
-    pub(crate) fn safely_coloured(&self, line: &str, places: &[&str]) -> String {
+    pub(crate) fn safely_coloured(&self, line: &str) -> String {
         let plain = colour::plain(line);
-        let is_safe =
-            plain == line || colour::plain(&self.shown(line, places)) == self.shown(&plain, places);
+        let is_safe = plain == line || colour::plain(&self.shown(line)) == self.shown(&plain);
         if is_safe { line.to_owned() } else { plain }
     }
 
-    /// The line as a page of version 2 shows it.
-    pub(crate) fn shown(&self, line: &str, places: &[&str]) -> String {
+    /// The line as readers see it.
+    pub(crate) fn shown(&self, line: &str) -> String {
         if !self.rules.iter().any(|rule| rule.hide) {
             return line.to_owned();
         }
-        let pieces = self.pieces(line, places, &mut Memory::default());
+        let pieces = self.pieces(line, &mut Memory::default());
         pieces.into_iter().map(|piece| piece.shown).collect()
     }
 
-    /// Returns a regular expression that matches the placeholders of these rules, such as `[ID1]`.
-    pub(crate) fn placeholder(&self) -> &Regex {
-        &self.placeholder
-    }
-
-    /// Redacts one line. `places` holds the names of the current chapter and block. A rule that is
-    /// limited to another chapter or block is skipped.
-    pub(crate) fn line(&self, line: &str, places: &[&str], memory: &mut Memory) -> String {
-        self.pieces(line, places, memory).into_iter().map(|piece| piece.compared).collect()
+    /// Redacts one line.
+    pub(crate) fn line(&self, line: &str, memory: &mut Memory) -> String {
+        self.pieces(line, memory).into_iter().map(|piece| piece.compared).collect()
     }
 
     /// Like [`Rules::line`], but keeps the real values too.
-    pub(crate) fn pieces(&self, line: &str, places: &[&str], memory: &mut Memory) -> Vec<Piece> {
+    pub(crate) fn pieces(&self, line: &str, memory: &mut Memory) -> Vec<Piece> {
         let mut pieces = Vec::new();
         let mut done = 0;
         for found in self.placeholder.find_iter(line) {
@@ -232,7 +239,9 @@ impl Rules {
         for vary in &self.vary {
             pieces = pieces.into_iter().flat_map(|piece| vary.split(piece, memory)).collect();
         }
-        let applies = |rule: &&Rule| rule.scope.as_deref().is_none_or(|it| places.contains(&it));
+        let applies = |rule: &&Rule| {
+            rule.scope.as_ref().is_none_or(|it| self.places.iter().any(|own| own == it))
+        };
         // Each match turns some text into a value, so this loop ends.
         loop {
             let before = pieces.len();
@@ -332,18 +341,18 @@ mod tests {
     #[test]
     fn equal_values_get_equal_numbers_and_columns_stay() {
         let mut memory = Memory::default();
-        let mut redact = |line: &str| rules().line(line, &["two"], &mut memory);
+        let mut redact = |line: &str| rules().line(line, &mut memory);
         assert_eq!(redact("a 8e9e05c52164694d  voter"), "a [ID1]             voter");
         assert_eq!(redact("b 0123456789abcdef."), "b [ID2].");
         assert_eq!(redact("c 8e9e05c52164694d"), "c [ID1]");
         assert_eq!(redact("at 2026-01-02T03:04:05.6Z secret"), "at [TIME] secret");
         assert_eq!(memory.fired.get("id"), Some(&3));
-        assert_eq!(rules().line("secret", &["one"], &mut memory), "[SECRET]");
+        assert_eq!(rules().within("one").line("secret", &mut memory), "[SECRET]");
     }
 
     #[test]
-    fn version_2_replaces_only_time_stamps_and_uuids() {
-        let rules = Rules::of_book(None, Language::Two).unwrap();
+    fn built_in_rules_replace_only_time_stamps_and_uuids() {
+        let rules = Rules::parse("").unwrap();
         for (line, expected) in [
             ("Sun Mar  1 09:30:00 UTC 2026", "[TIME]"),
             ("Date: Sun, 01 Mar 2026 09:30:00 GMT", "Date: [TIME] GMT"),
@@ -360,7 +369,7 @@ mod tests {
                 "took 5 s, 12 MB, pid 7, 02:42:10:11:12:13",
             ),
         ] {
-            assert_eq!(rules.line(line, &[], &mut Memory::default()), expected);
+            assert_eq!(rules.line(line, &mut Memory::default()), expected);
         }
     }
 
@@ -368,8 +377,8 @@ mod tests {
     fn colours_that_split_a_secret_are_dropped() {
         let rule = "[[rule]]\nname = 'r'\nregex = 'key: (\\w+)'\nstem = 'KEY'\nhide = true\n";
         let rules = Rules::parse(rule).unwrap();
-        assert_eq!(rules.safely_coloured("key: ab\u{1b}[1mcd", &[]), "key: abcd");
-        assert_eq!(rules.safely_coloured("\u{1b}[1mkey: abcd", &[]), "\u{1b}[1mkey: abcd");
+        assert_eq!(rules.safely_coloured("key: ab\u{1b}[1mcd"), "key: abcd");
+        assert_eq!(rules.safely_coloured("\u{1b}[1mkey: abcd"), "\u{1b}[1mkey: abcd");
     }
 
     #[test]
@@ -394,10 +403,10 @@ mod tests {
         ) {
             let rules = rules();
             let mut memory = Memory::default();
-            let once = rules.line(&line, &[], &mut memory);
-            let twice = rules.line(&once, &[], &mut memory);
+            let once = rules.line(&line, &mut memory);
+            let twice = rules.line(&once, &mut memory);
             prop_assert_eq!(&once, &twice);
-            let again = rules.line(&once, &[], &mut Memory::default());
+            let again = rules.line(&once, &mut Memory::default());
             prop_assert_eq!(once, again);
         }
     }

@@ -55,10 +55,7 @@ impl Sequence<'_> {
     fn block(&mut self, block: &mut Block) {
         let at = &block.at.clone();
         if self.header.making == Making::Nothing && !block.action.is_idle() {
-            self.wrong(
-                at,
-                "the chapter has no header `<!-- quorate: nodes = N -->` in its first line",
-            );
+            self.wrong(at, super::marks::NO_HEADER);
         }
         if self.header.making == Making::Page
             && matches!(block.place, Place::Nodes(_) | Place::All)
@@ -107,12 +104,9 @@ impl Sequence<'_> {
             } else if let Some((cause, since)) = self.off.get(node).filter(|_| needs_running) {
                 let (state, remedy) =
                     if *cause == Power::Pause { ("paused", "unpause") } else { ("off", "start") };
-                let event = match self.header.dialect.has_marks {
-                    true => format!("`event {remedy} {node}`"),
-                    false => format!("event=\"{remedy} {node}\""),
-                };
                 let text = format!(
-                    "`{node}` is {state} since {since}; use another node, or first add {event}"
+                    "`{node}` is {state} since {since}; use another node, or first add `event \
+                     {remedy} {node}`"
                 );
                 self.wrong(at, text);
             }
@@ -152,8 +146,7 @@ impl Sequence<'_> {
                 let (before, running) =
                     self.background.entry(name.clone()).or_insert((at.clone(), Vec::new()));
                 // The parts of a divided block start one name on several nodes.
-                let is_taken =
-                    running.iter().any(|it| nodes.contains(it) || !self.header.dialect.has_marks);
+                let is_taken = running.iter().any(|it| nodes.contains(it));
                 running.extend_from_slice(nodes);
                 if is_taken {
                     let text = format!(

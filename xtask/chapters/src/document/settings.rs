@@ -2,26 +2,25 @@
 
 use std::sync::Arc;
 
-use super::{At, Language, Problem, header};
+use super::{At, Problem, header};
 
 /// The keys of `[preprocessor.quorate]` that mdBook reads.
 const MDBOOK_KEYS: [&str; 5] = ["command", "after", "before", "renderers", "optional"];
+
+/// These keys chose between notations. They have no effect, and `convert` removes them.
+const OLD_KEYS: [&str; 2] = ["language", "marks"];
 
 /// The settings of a book.
 #[derive(Debug, Default)]
 pub(crate) struct Settings {
     /// The directory of the chapters, below that of the book.
     pub(crate) src: String,
-    /// Where the paths in chapters of version 2 start, seen from the book's directory.
+    /// Where the paths in messages and in `book.toml` start, seen from the book's directory.
     pub(crate) root: Option<String>,
     /// The defaults for the header of each chapter.
     pub(crate) defaults: toml::Table,
-    /// The version of the chapters that name none.
-    pub(crate) language: Language,
     /// Whether `accept` makes all blocks readable as plain Markdown, not only the listings.
     pub(crate) is_plain: bool,
-    /// Whether each file is a page with marks, unless it has words in braces.
-    pub(crate) has_marks: bool,
 }
 
 /// Reads the text of `book.toml`, which messages call `file`. A book without it has an empty text.
@@ -36,28 +35,18 @@ pub(crate) fn parse(text: &str, file: &str) -> Result<Settings, Vec<Problem>> {
     let src = all.get("book").and_then(|book| book.get("src")?.as_str()).unwrap_or("src");
     let own = all.get("preprocessor").and_then(|all| all.get("quorate")?.as_table());
     let mut defaults = own.cloned().unwrap_or_default();
-    defaults.retain(|key, _| !MDBOOK_KEYS.contains(&key));
+    defaults.retain(|key, _| !MDBOOK_KEYS.contains(&key) && !OLD_KEYS.contains(&key));
     let at = at(text.find("[preprocessor.quorate]").unwrap_or(0));
     let root = match defaults.remove("root") {
         Some(toml::Value::String(root)) => Some(root),
         Some(_) => return Err(vec![Problem::new(at, "`root` must be a path, like \"..\"")]),
         None => None,
     };
-    let mut switch = |key: &str| {
-        let value = defaults.remove(key).map_or(Some(false), |value| value.as_bool());
-        value
-            .ok_or_else(|| vec![Problem::new(at.clone(), format!("`{key}` must be true or false"))])
-    };
-    let is_plain = switch("plain")?;
-    let has_marks = switch("marks")?;
-    if has_marks {
-        defaults.entry("language").or_insert(2.into());
-    }
-    let language = match defaults.get("language") {
-        Some(_) => header::of_table(&defaults, &at)?.language,
-        None => Language::One,
-    };
-    Ok(Settings { src: src.to_owned(), root, defaults, language, is_plain, has_marks })
+    let is_plain = defaults.remove("plain").map_or(Some(false), |value| value.as_bool());
+    let is_plain =
+        is_plain.ok_or_else(|| vec![Problem::new(at.clone(), "`plain` must be true or false")])?;
+    header::check_defaults(&defaults, &at)?;
+    Ok(Settings { src: src.to_owned(), root, defaults, is_plain })
 }
 
 #[cfg(test)]
@@ -68,10 +57,10 @@ mod tests {
     #[test]
     fn keys_of_mdbook_are_no_defaults() {
         let text = "[book]\r\nsrc = 'docs'\r\n[preprocessor.quorate]\r\ncommand = 'x'\r\n\
-                    language = 2\r\nroot = '..'\r\n";
+                    nodes = 2\r\nroot = '..'\r\n";
         let settings = parse(text, "book.toml").unwrap();
         assert_eq!((settings.src.as_str(), settings.root.as_deref()), ("docs", Some("..")));
-        assert_eq!(settings.defaults.keys().collect::<Vec<_>>(), ["language"]);
+        assert_eq!(settings.defaults.keys().collect::<Vec<_>>(), ["nodes"]);
     }
 
     #[test]

@@ -83,11 +83,6 @@ impl Command {
         self.has_backslash || self.needs_more || self.is_in_document || !self.open.is_empty()
     }
 
-    /// Whether the command is open, and a shell would run it anyway.
-    pub(crate) fn runs_in_part(&self) -> bool {
-        self.has_backslash || self.is_in_document
-    }
-
     pub(crate) fn read(&mut self, line: &str) {
         if self.is_in_document {
             let is_last = |(last, has_tabs): &(String, bool)| {

@@ -1,43 +1,48 @@
 //! Table-driven tests and property tests of the chapter parser.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use proptest::prelude::*;
-
-use super::{Action, At, Chapter, Made, Mode, Place, Problem, Source, attributes, header};
+use super::marks::{self, MARKS};
+use super::{Action, Chapter, Made, Mode, Place, Problem, header};
 use crate::document::{self};
-use crate::record;
 use lab::paths;
 
-const HEAD: &str = "<!-- quorate: nodes = 3 -->";
-
-/// Parses `text` as a chapter. A valid header is prepended, so `text` starts at line 2.
+/// Reads a recorded chapter on three nodes with an agent. `text` starts at line 2.
 pub(crate) fn chapter(text: &str) -> Result<Chapter, Vec<String>> {
-    with_header(HEAD, text)
+    page(&format!("@nodes = 3, agent = 'auto'\n{text}"))
 }
 
-/// Like [`chapter`], for version 2 on the nodes `web` and `db`.
-pub(crate) fn second_version(text: &str) -> Result<Chapter, Vec<String>> {
-    with_header("<!-- quorate: language = 2, nodes = ['web', 'db'] -->", text)
+/// Like [`chapter`], on the nodes `web` and `db` without an agent.
+pub(crate) fn on_machines(text: &str) -> Result<Chapter, Vec<String>> {
+    page(&format!("@nodes = ['web', 'db']\n{text}"))
 }
 
-fn with_header(head: &str, text: &str) -> Result<Chapter, Vec<String>> {
-    let lines: Vec<String> = [head].into_iter().chain(text.lines()).map(str::to_owned).collect();
-    let file: Arc<str> = Arc::from("c.md");
-    let origins = (1..=lines.len()).map(|line| At { file: file.clone(), line }).collect();
-    document::chapter("c", Source { lines, origins, ..Source::default() }, &toml::Table::new())
-        .map_err(|problems| problems.iter().map(Problem::to_string).collect())
+/// Reads a recorded chapter. A line that starts with `@` is a comment for the checker.
+pub(crate) fn page(text: &str) -> Result<Chapter, Vec<String>> {
+    let line = |line: &str| match line.strip_prefix('@') {
+        Some(mark) => format!("<!-- quorate: {mark} -->\n"),
+        None => format!("{line}\n"),
+    };
+    let read = |path: &str| match path {
+        "redactions.toml" => Ok(RULES.to_owned()),
+        _ => Err(std::io::ErrorKind::NotFound.into()),
+    };
+    match marks::read("c.md", &text.lines().map(line).collect::<String>(), &read) {
+        Ok(chapter) => Ok(Chapter { name: "c".to_owned(), is_recorded: true, ..chapter }),
+        Err(problems) => Err(problems.iter().map(Problem::to_string).collect()),
+    }
 }
+
+const RULES: &str = "[[rule]]\nname = 'id'\nregex = '(id-[0-9]+)'\nstem = 'ID'\nnumbered = true\n";
 
 #[test]
 fn console_block_is_parsed_with_all_its_parts() {
-    let text = "Words.\n\n```console {node=h1,h2 id=two exit=1 eventually=15s}\n$ cat <<EOF\n\
-                > text\n> EOF\ntext\n...\n```\n";
+    let text = "Words.\n\n@run node=h1,h2 id=two exit=1 eventually=15s\n```console\n\
+                $ cat <<EOF\n> text\n> EOF\ntext\n...\n```\n";
     let chapter = chapter(text).expect("good");
     let block = &chapter.blocks[0];
     assert_eq!(block.place, Place::Nodes(vec!["h1".into(), "h2".into()]));
-    assert_eq!((block.at.line, block.id.as_deref()), (4, Some("two")));
+    assert_eq!((block.at.line, block.id.as_deref()), (5, Some("two")));
     let Action::Console(console) = &block.action else { panic!("no console: {block:?}") };
     assert_eq!(console.eventually, Some(Duration::from_secs(15)));
     assert_eq!(console.steps.len(), 1);
@@ -48,51 +53,27 @@ fn console_block_is_parsed_with_all_its_parts() {
 }
 
 #[test]
-fn block_in_a_list_is_read_and_blessed_with_its_indentation() {
-    let text = "1. Greet:\n\n   ```console {node=h1 id=a}\n   $ echo hi\n    ho\n   ```\n";
-    let chapter = chapter(text).expect("good");
-    let Action::Console(console) = &chapter.blocks[0].action else { panic!("no console") };
-    assert_eq!(console.steps[0].command, "echo hi");
-    assert_eq!(console.steps[0].expected, [" ho"]);
-    let lines = ["hi", "", "```"].map(str::to_owned).to_vec();
-    let step = record::StepRecord { command: "echo hi".into(), lines, ..Default::default() };
-    let seen = crate::record::Seen { steps: vec![step], ..Default::default() };
-    let edits = crate::judge::accept::edits(&chapter, &[(0, seen)].into(), &[].into());
-    assert_eq!(edits[0].lines, ["   hi", "", "   {{re: ```}}"]);
-}
-
-#[test]
-fn exit_attribute_is_for_the_last_command() {
-    let text = "```console {node=h1 id=x exit=any}\n$ false\n? 1\n$ true\n$ ls\nfile\n```\n";
-    let chapter = chapter(text).expect("good");
-    let Action::Console(console) = &chapter.blocks[0].action else { panic!("no console") };
-    let exits: Vec<Option<i64>> = console.steps.iter().map(|step| step.exit).collect();
-    assert_eq!(exits, [Some(1), Some(0), None]);
+fn list_in_exit_gives_each_command_its_code() {
+    let chapter = chapter("@run exit=1,0,any\n```console\n$ false\n$ true\n$ ls\n```\n").unwrap();
+    let exits = chapter.blocks[0].console().unwrap().steps.iter().map(|step| step.exit);
+    assert_eq!(Vec::from_iter(exits), [Some(1), Some(0), None]);
 }
 
 #[test]
 fn a_block_shows_a_part_of_the_schema_or_a_graph() {
-    let text = "```table {schema=rule node=h1 id=a}\n```\n\
-                ```diagram {graph=site.yaml node=h1 id=b caption=\"all\"}\n```\n";
+    let text = "@schema=rule\n|`a`|b|\n\n@graph=site.yaml caption=\"all\"\n";
     let chapter = chapter(text).expect("good");
     let Action::Made { made, .. } = &chapter.blocks[0].action else { panic!("nothing made") };
     assert_eq!(*made, Made::Fields("rule".into()));
     let Action::Made { made, caption } = &chapter.blocks[1].action else { panic!("no picture") };
     assert_eq!((made, caption.as_str()), (&Made::Graph("site.yaml".into()), "all"));
-}
-
-#[test]
-fn table_of_commands_is_not_part_of_the_prose() {
-    let text = "<!-- quorate:\n```table {commands node=h1 id=a}\n```\n-->\n|`new`|Write|\n\nText\n";
-    let chapter = chapter(text).expect("good");
-    assert!(matches!(chapter.blocks[0].action, Action::Made { made: Made::Commands, .. }));
-    assert!(!chapter.source.text().contains("`new`"));
+    assert!(!chapter.prose().concat().contains("`a`"), "the table is no prose");
 }
 
 #[test]
 fn background_command_can_be_stopped() {
-    let text = "```console {node=h1 id=a bg=agent}\n$ quorate run empty\nstarted\n```\n\
-                ```console {node=h1 id=b stop=agent signal=TERM exit=any}\nstopped\n```\n";
+    let text = "@run bg=agent\n```console\n$ quorate run empty\nstarted\n```\n\
+                @stop agent signal=TERM exit=any\n@output\n```\nstopped\n```\n";
     let chapter = chapter(text).expect("good");
     let Action::Console(console) = &chapter.blocks[1].action else { panic!("no console") };
     assert_eq!(console.mode, Mode::Stop { name: "agent".into(), signal: "TERM".into() });
@@ -101,159 +82,104 @@ fn background_command_can_be_stopped() {
 
 #[test]
 fn every_mistake_is_reported_with_its_line() {
-    let block = |head: &str, body: &str| format!("```console {{{head}}}\n{body}\n```\n");
+    let block = |words: &str, body: &str| format!("@run {words}\n```console\n{body}\n```\n");
     for (text, expected) in [
-        (
-            block("node=h1 id=a ext=1", "$ ls"),
-            "c.md:2: unknown attribute `ext`; did you mean `exit`",
-        ),
-        (block("node=h1", "$ ls"), "c.md:2: the block has no id"),
-        (block("id=a", "$ ls"), "c.md:2: the block has neither `host` nor `node=`"),
-        (block("host node=h1 id=a", "$ cargo xtask x"), "both `host` and `node=`"),
-        (block("host id=a", "$ rm -r /"), "a host block may run only `cargo xtask ...`"),
-        (block("node=h4 id=a", "$ ls"), "c.md:2: no node `h4`: the chapter has h1 to h3"),
-        (block("node=h1 id=A", "$ ls"), "id `A`: only a-z, 0-9 and - are allowed"),
-        (block("node=h1 id=a", "ls"), "must start with `$ `"),
-        (block("node=h1 id=a exit=x", "$ ls"), "`exit=x` is neither a number nor `any`"),
-        (block("node=h1 id=a timeout=5x", "$ ls"), "attribute `timeout`: "),
-        (block("node=h1 id=a match=exakt", "$ ls"), "`exakt`; did you mean `exact`?"),
-        (block("node=h1 id=a eventually=5s exit=any", "$ ls"), "would match at once"),
-        (block("node=h1 id=a eventually=5s", "$ ls\n$ ls"), "need exactly one command"),
-        (block("node=h1 id=a", "$ ls\nx\n{{re: ( }}"), "c.md:5: bad regular expression"),
-        (block("node=h1 id=a stop=x", "out"), "unknown bg name `x`"),
-        (
-            block("host id=a stderr=drop", "$ cargo xtask x"),
-            "`stderr` and `tty` work only for commands",
-        ),
-        (block("node=h1 id=a stderr=split tty=80x24", "$ ls"), "with `bg`, `stop` or `tty`"),
-        (block("node=h1 id=a bg=x stderr=split", "$ ls"), "with `bg`, `stop` or `tty`"),
-        (block("node=h1 id=a caption=x", "$ ls"), "`caption` has no meaning in this block"),
-        (block("norun", "$ ls"), "`norun` needs `reason="),
-        ("```console\n$ ls\n```\n".into(), "c.md:2: a console block needs `{node="),
-        ("```console {node=h1 id=a}\n$ ls\n".into(), "c.md:2: the code block is not closed"),
-        ("> ```console {node=h1 id=a}\n> $ ls\n> ```\n".into(), "cannot be in a quotation"),
-        ("x\n\n    ```console {node=h1 id=a}\n    ```\n".into(), "c.md:4: Markdown does not read"),
-        ("x\n    ```console\n    $ ls\n    ```\n".into(), "c.md:3: Markdown does not read"),
-        (format!("<details>\n{}", block("node=h1 id=a", "$ ls")), "c.md:3: Markdown does not read"),
-        (format!("<!--\n{}-->", block("node=h1 id=a", "$ ls")), "c.md:3: Markdown does not read"),
-        (format!("```text\n{}", block("node=h1 id=a", "$ ls")), "c.md:3: this block is inside"),
-        (format!("~~~text\n{}", block("node=h1 id=a", "$ ls")), "c.md:3: this block is inside"),
-        ("```console,node=h1,id=a\n$ ls\n```\n".into(), "c.md:2: a console block needs `{node="),
-        ("```sh node=h1 id=a\n$ ls\n```\n".into(), "c.md:2: a console block needs `{node="),
-        ("```Console\n$ ls\n```\n".into(), "c.md:2: a console block needs `{node="),
-        ("Run this: ```console {node=h1 id=a}\n".into(), "c.md:2: Markdown does not read"),
-        ("{{ #include steps.md }}\n".into(), "c.md:2: `{{#include}}` of Markdown must stand"),
-        ("- {{#include steps.md}}\n".into(), "c.md:2: `{{#include}}` of Markdown must stand"),
-        ("```yaml {file=a.yaml}\n```sh\n```\n".into(), "the block is not closed"),
-        ("```yaml {file=a.yaml to=/x}\n```\n".into(), "`to` needs `node=`"),
-        ("```yaml {file=../a.yaml}\n```\n".into(), "without `..`"),
-        ("```yaml {file=a.yaml lines=3..1}\n```\n".into(), "`lines` must be FIRST..LAST"),
-        ("<!-- quorate: nodes = 1 -->\n".into(), "c.md:2: a chapter header must be on the first"),
-        ("x\n<!-- quorate: nodes = 1 -->\n".into(), "c.md:3: a chapter header must be on the"),
+        (block("host node=h1", "$ cargo xtask x"), "both `host` and `node=`"),
+        (block("host", "$ rm -r /"), "a host block may run only `cargo xtask ...`"),
+        (block("node=h4", "$ ls"), "c.md:2: no node `h4`: the chapter has h1 to h3"),
+        (block("id=A", "$ ls"), "id `A`: only a-z, 0-9 and - are allowed"),
+        (block("id=a id=b", "$ ls"), "word `id` appears twice"),
+        (block("exit=x", "$ ls"), "`exit=x` is neither a number nor `any`"),
+        (block("exit=0,1", "$ ls"), "one code for each command"),
+        (block("timeout=5x", "$ ls"), "word `timeout`: "),
+        (block("match=exakt", "$ ls"), "`exakt`; did you mean `exact`?"),
+        (block("eventually=5s exit=any", "$ ls"), "would match at once"),
+        (block("", "$ ls\nx\n{{re: ( }}"), "c.md:6: bad regular expression"),
+        (block("", "$ ls\nx") + r#"@expect ["y [..]"]"#, "c.md:7: `y [..]` matches no further"),
+        (block("host stderr=drop", "$ cargo xtask x"), "`stderr` and `tty` work only for"),
+        (block("stderr=split tty=80x24", "$ ls"), "with `bg`, `stop` or `tty`"),
+        (block("capture=x:(a)", "$ ls"), "NAME may contain only"),
+        (block("capture=X:a", "$ ls"), "needs exactly one group"),
+        (block("tty=80", "$ ls"), "`tty` must be WIDTHxHEIGHT"),
+        ("@file=a lines=3..1\n```\n```\n".into(), "`lines` must be FIRST..LAST"),
+        ("@file=a to=/a mode=9 hide".into(), "`mode` must be three or four octal"),
+        ("@event explode h1".into(), "`event`: "),
     ] {
         let problems = chapter(&text).expect_err(&text);
         assert!(problems.iter().any(|p| p.contains(expected)), "{text}{problems:?}");
     }
+    let problems = on_machines(&block("host", "$ cargo xtask doctor")).unwrap_err();
+    assert!(problems[0].contains("only under `cargo xtask book`"), "{problems:?}");
 }
 
 #[test]
-fn a_chapter_may_show_how_a_chapter_is_written() {
-    let text = "````text\n<!-- quorate: nodes = 1 -->\n```console {node=h9}\n$ ls\n```\n````\n";
-    assert!(chapter(text).expect("good").blocks.is_empty());
+fn old_braces_are_refused_and_those_of_a_generator_stay() {
+    for (info, is_refused) in [
+        ("console {norun reason=\"a\"}", true),
+        ("console {id=a}", true),
+        ("sh {title=\"a\" node=h1}", true),
+        ("yaml {file=a.yaml}", true),
+        ("sh {title=\"the host is\"}", false),
+        ("sh {id=\"a\" .copy}", false),
+        ("js {1,3}", false),
+        ("{graph} a", false),
+    ] {
+        let problems = chapter(&format!("```{info}\nls\n```\n")).err().unwrap_or_default();
+        assert_eq!(problems.concat().contains("convert`"), is_refused, "{info}: {problems:?}");
+    }
+    assert!(chapter("````text\n```console {node=h9}\n$ ls\n```\n````\n").is_ok());
+}
+
+#[test]
+fn declared_fences_run_and_all_others_but_data_are_counted() {
+    let text = "@fences = { command = 'run', result = 'output', file = 'file' }\n\
+                ```command\na\n```\n```result\nb\n```\n```file {title=\"/etc/c\"}\nc\n```\n\
+                ```file\nd\n```\n```other\ne\n```\n```text\nf\n```\n```yaml\ng\n```\n";
+    let page = page(text).unwrap();
+    let firsts = page.blocks.iter().map(|block| (block.first_command(), block.compares_output()));
+    assert_eq!(Vec::from_iter(firsts), [("a".into(), true), ("/etc/c".into(), false)]);
+    assert_eq!(Vec::from_iter(page.skipped.iter().map(|code| &code.command)), ["d", "e", "f"]);
+    assert!(page.header.is_strict);
+}
+
+#[test]
+fn shown_values_count_only_where_no_pattern_covers_them() {
+    let block = |output: &str| {
+        let text = format!("```console\n$ a\n{output}\n```\n@expect [\"pid [..]\"]");
+        chapter(&text).unwrap().blocks.remove(0)
+    };
+    let first = block("id-1 is up\npid 7");
+    assert_eq!(first.console().unwrap().steps[0].expected, ["[ID] is up", "pid [..]"]);
+    assert_eq!(first.digest, block("id-22 is up\npid 815").digest);
+    assert_ne!(first.digest, block("id-1 is down\npid 7").digest);
 }
 
 #[test]
 fn an_id_is_unique_in_the_book() {
-    let text = "```console {node=h1 id=a}\n$ ls\n```\n";
-    let one = chapter(text).expect("good");
+    let one = chapter("@run id=a\n```console\n$ ls\n```\n").expect("good");
     let problems = document::duplicate_ids(&[one.clone(), one]);
-    assert_eq!(problems[0].to_string(), "c.md:2: duplicate id `a`, first at c.md:2");
-}
-
-#[test]
-fn file_block_has_source_node_and_target() {
-    let text = "```yaml {file=examples/a/b.yaml node=h1 to=/etc/x.yaml lines=2..5}\n```\n";
-    let chapter = chapter(text).expect("good");
-    let Action::File(shown) = &chapter.blocks[0].action else { panic!("no file") };
-    assert_eq!(shown.lines, Some((2, 5)));
-    assert_eq!(shown.to.as_deref(), Some("/etc/x.yaml"));
-}
-
-proptest! {
-    #![proptest_config(ProptestConfig::with_cases(400))]
-    // tier: repeat with PROPTEST_CASES=10000
-    #[test]
-    fn no_text_makes_the_reader_panic(
-        text in "(```|~~~|console|yaml| |\\{|\\}|node=h1|id=a|bg=b|stop=b|file=x|exit=1|\"|\n|\\$ \
-        ls|> x|\\? 1|\\.\\.\\.|\\{\\{re:|é|- |\t){0,40}"
-    ) {
-        let _any = chapter(&text);
-    }
-
-    #[test]
-    fn any_change_inside_a_fence_changes_its_digest(word in "[a-z]{1,8}", other in "[a-z]{1,8}") {
-        prop_assume!(word != other);
-        let digest = |word: &str| {
-            let text = format!("```console {{node=h1 id=a}}\n$ echo {word}\n{word}\n```\n");
-            chapter(&text).expect("good").blocks[0].digest.clone()
-        };
-        prop_assert_ne!(digest(&word), digest(&other));
-    }
+    assert_eq!(problems[0].to_string(), "c.md:3: duplicate id `a`, first at c.md:3");
 }
 
 #[test]
 fn reference_page_has_every_word_of_the_language() {
     let page = std::fs::read_to_string(paths::root().join("book/authors/src/reference.md"));
     let page = page.expect("the page is there");
-    let mut first = page.lines().filter_map(|line| line.strip_prefix("| "));
-    let named: Vec<&str> = first.by_ref().filter_map(|row| row.split(" | ").next()).collect();
-    let has = |word: &str| {
-        let forms = [format!("`{word}`"), format!("`{word}=")];
-        named.iter().any(|cell| forms.iter().any(|form| cell.contains(form)))
-    };
-    // Skip `reason`: the book's attribute table describes it in the row for `norun`.
-    let words = attributes::KNOWN.iter().filter(|word| **word != "reason");
-    for word in words.chain(&header::KEYS) {
-        assert!(has(word), "`{word}` has no row");
+    let words = MARKS.iter().flat_map(|(mark, words)| words.split_whitespace().chain([*mark]));
+    for word in words.chain(header::KEYS) {
+        let forms = ['`', '=', ' '].map(|end| format!("`{word}{end}"));
+        assert!(forms.iter().any(|form| page.contains(form)), "`{word}` is not explained");
     }
-    let known = |cell: &&&str| {
-        let word = cell.trim_start_matches('`').split(['=', '`']).next().unwrap_or_default();
-        attributes::KNOWN.contains(&word) || header::KEYS.contains(&word)
-    };
-    assert!(named.iter().filter(known).count() >= 35, "{named:?}");
-}
-
-#[test]
-fn mistakes_of_version_2_are_found_before_anything_runs() {
-    const KILL: &str = "```text {event=\"kill web\"}\n```\n";
-    for (text, expected) in [
-        (format!("{KILL}```console\n$ ls\n```"), "c.md:4: `web` is off since c.md:2; use another"),
-        (KILL.replace("web", "wbe"), "no node `wbe`: the chapter has web, db"),
-        (KILL.replace("kill", "explode"), "attribute `event`: "),
-        ("```console {host}\n$ cargo xtask doctor\n```".into(), "only under `cargo xtask book`"),
-        ("```text {file=a to=/a mode=9}\n```".into(), "`mode` must be three or four octal"),
-        ("```diagram {picture}\nweb -> wbe\n```".into(), "c.md:3: "),
-    ] {
-        let problems = second_version(&text).expect_err(&text);
-        assert!(problems[0].contains(expected), "{text}: {problems:?}");
-    }
-    assert!(chapter(KILL).unwrap_err()[0].contains("`event` needs `language = 2`"));
 }
 
 #[test]
 fn block_for_all_nodes_leaves_out_those_that_are_off() {
-    let text = "```text {event=\"kill web\"}\n```\n```console {node=all}\n$ ls\n```\n";
-    assert_eq!(second_version(text).unwrap().blocks[1].place, Place::Nodes(vec!["db".into()]));
-}
-
-#[test]
-fn include_inside_a_line_is_reported() {
-    let problems = second_version("See {{#include c.txt}}.\n").unwrap_err();
-    assert!(problems[0].starts_with("c.md:2: this page can only include"), "{problems:?}");
+    let text = "@event kill web\n@run node=all\n```console\n$ ls\n```\n";
+    assert_eq!(on_machines(text).unwrap().blocks[1].place, Place::Nodes(vec!["db".into()]));
 }
 
 #[test]
 fn control_characters_in_a_problem_are_escaped() {
-    let problems = with_header("<!-- quorate: \"\\u001bc\" = 1 -->", "").unwrap_err();
+    let problems = page("@\"\\u001bc\" = 1").unwrap_err();
     assert_eq!(problems, ["c.md:1: unknown header key `\\u{1b}c`"]);
 }

@@ -1,4 +1,4 @@
-//! Names the key to change after a command of version 2 has failed.
+//! Names the key to change after a command has failed.
 
 use crate::document::markup::client_prompt;
 use crate::document::{Chapter, Console, Role, values};
@@ -21,12 +21,12 @@ const NETWORK_REFUSALS: [&str; 3] = [
 
 /// How to expect the exit code in `got`. `is_last` says whether this is the last command of its
 /// block.
-fn how_to_expect(chapter: &Chapter, console: &Console, got: &StepRecord, is_last: bool) -> String {
+fn how_to_expect(console: &Console, got: &StepRecord, is_last: bool) -> String {
     let code = got.exit;
     let last = console.steps.iter().rfind(|step| step.role != Role::Output);
     let declared = last.map_or(Some(0), |last| last.exit);
     let has_exit = declared != Some(0);
-    let is_transcript = console.page.as_ref().is_some_and(|page| page.failure.is_some());
+    let is_transcript = console.page.failure.is_some();
 
     let step = if is_transcript && code != 0 && declared.is_none_or(|declared| declared == code) {
         "show the command's error below it, or add `|| true`; `exit` allows only one silent failure"
@@ -37,16 +37,12 @@ fn how_to_expect(chapter: &Chapter, console: &Console, got: &StepRecord, is_last
         format!("change the block's `exit` to exit={code}")
     } else if is_last {
         format!("add exit={code} to the block")
-    } else if !chapter.header.dialect.has_marks {
-        format!("add the line `? {code}` after the output")
     } else if has_exit {
-        "add `|| true`, or end the block after this command; in a script, `exit` applies only to \
-         the last command"
-            .to_owned()
+        format!("add `|| true`, or give each command its code, as in exit={code},0")
     } else {
         format!(
-            "add exit={code} to the block's mark, such as `run` or `setup`; in a script without \
-             prompts, only the last command may fail"
+            "add exit={code} to the block's mark, or give each command its code, as in \
+             exit={code},0"
         )
     };
     format!("if this exit code is right, {step}")
@@ -59,17 +55,15 @@ pub(super) fn after_failure(
     got: &StepRecord,
     is_last: bool,
 ) -> String {
-    let expect = how_to_expect(chapter, console, got, is_last);
+    let expect = how_to_expect(console, got, is_last);
     let Some(machines) = &chapter.header.machines else { return expect };
     let has_printed = |sign: &str| got.lines.iter().any(|line| line.contains(sign));
     let has_prompt = got.command.split(' ').next().is_some_and(|it| it.ends_with(['#', '$']));
     let has_placeholder = values::placeholders(&got.command)
         .any(|it| !chapter.header.values.has(it) && has_printed("No such file"));
-    if chapter.header.dialect.has_marks && client_prompt(&got.command).is_some() {
+    if client_prompt(&got.command).is_some() {
         "mark the session of a client with `run into=COMMAND prompt='REGEX'`".to_owned()
-    } else if chapter.header.dialect.has_marks
-        && (has_prompt || has_placeholder || has_printed("bash: syntax error"))
-    {
+    } else if has_prompt || has_placeholder || has_printed("bash: syntax error") {
         "give a placeholder its value with `values` in the header, name another prompt with \
          `run prompt='REGEX'`, or mark the block with `skip`"
             .to_owned()
@@ -82,10 +76,8 @@ pub(super) fn after_failure(
         let program = program.unwrap_or_else(|| "a program".to_owned());
         let place = if machines.image.is_some() {
             "it to the `image`"
-        } else if chapter.header.dialect.has_marks {
-            "its package to `packages`, or its file to `programs`"
         } else {
-            "its package to `packages`"
+            "its package to `packages`, or its file to `programs`"
         };
         format!("{program} is not on this node; add {place}")
     } else if !machines.internet && LOOKUP_FAILURES.into_iter().any(has_printed) {

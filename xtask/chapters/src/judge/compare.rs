@@ -18,17 +18,11 @@ const SHOWN_OF_SERVER: usize = 5;
 
 /// Compares the output of a block with the chapter's text. Returns `None` if they match.
 pub(crate) fn run(chapter: &Chapter, block: &Block, seen: &Seen) -> Option<Drift> {
-    let hits = Vec::from_iter(seen.rules.iter().map(String::as_str)).join(", ");
-    let hits = if hits.is_empty() { "none" } else { &hits };
     let place = block.place_name();
     let elapsed = seen.elapsed.as_secs_f64();
-    let dialect = chapter.header.dialect;
-    let accept = match dialect.shows_real_values {
-        true if seen.trouble.is_some() => "correct the block, and run it again".to_owned(),
-        true => format!("if the new output is right: {}", accept(chapter, block)),
-        false => {
-            format!("matched redaction rules: {hits}     accept with: {}", accept(chapter, block))
-        }
+    let accept = match seen.trouble {
+        Some(_) => "correct the block, and run it again".to_owned(),
+        None => format!("if the new output is right: {}", accept(chapter)),
     };
     let drift = |index: usize, what: String, diff: Vec<String>| Drift {
         at: chapter.source.at(index),
@@ -54,7 +48,7 @@ pub(crate) fn run(chapter: &Chapter, block: &Block, seen: &Seen) -> Option<Drift
             Some(expected) => format!("exit {} instead of {expected}", got.exit),
             None => format!("exit {}", got.exit),
         };
-        if wrong_exit.is_some() && dialect.stops_at_failure {
+        if wrong_exit.is_some() {
             let found =
                 drift(step.line, what, printed(chapter, step, &got.lines, SHOWN_AT_EACH_END));
             let is_last = console.steps.iter().rfind(|it| it.role != Role::Output) == Some(step);
@@ -66,9 +60,7 @@ pub(crate) fn run(chapter: &Chapter, block: &Block, seen: &Seen) -> Option<Drift
         }
         let (index, diff) = difference(chapter, console, step, &got.lines);
         let mut found = drift(index, what, diff);
-        if wrong_exit.is_some() {
-            found.next = "if this exit code is correct, add it to the block with exit=".to_owned();
-        } else if let Some(why) = failures::in_output(block, seen) {
+        if let Some(why) = failures::in_output(block, seen) {
             found.next = why;
         }
         return Some(found);
@@ -76,7 +68,7 @@ pub(crate) fn run(chapter: &Chapter, block: &Block, seen: &Seen) -> Option<Drift
     let trouble = seen.trouble.clone()?;
     let step = console.steps.get(seen.steps.len());
     let mut diff = Vec::new();
-    if let Some(step) = step.filter(|_| dialect.stops_at_failure) {
+    if let Some(step) = step {
         // A background command never stops printing, and the saved logs have all its lines.
         let is_running = matches!(console.mode, Mode::Start(_));
         let each_end = if is_running { SHOWN_OF_SERVER } else { SHOWN_AT_EACH_END };
@@ -179,7 +171,7 @@ pub(crate) fn missed_exit(console: &Console, got: &[StepRecord], number: usize) 
     let step = console.steps.get(number)?;
     let exit = got.get(number)?.exit;
     let expected = step.exit.filter(|expected| *expected != exit)?;
-    let Some(failure) = console.page.as_ref().and_then(|page| page.failure) else {
+    let Some(failure) = console.page.failure else {
         return Some(expected);
     };
 
@@ -236,18 +228,12 @@ pub(crate) fn fits(console: &Console, step: &Step, lines: &[String]) -> bool {
     console.pattern(&step.expected).is_some_and(|pattern| pattern.matches(lines, console.how))
 }
 
-pub(crate) fn accept(chapter: &Chapter, block: &Block) -> String {
+pub(crate) fn accept(chapter: &Chapter) -> String {
     // Outside a book, the name of a page is its path.
     if *chapter.name == *chapter.source.at(0).file {
         return format!("{} {}", Hint::Accept, lab::quoted(&chapter.name));
     }
-    if !chapter.header.dialect.is_explicit {
-        return format!("{} --chapter {}", Hint::Accept, chapter.name);
-    }
-    match &block.id {
-        Some(id) => format!("{} --block {id}", Hint::Accept),
-        None => "a manual edit of the expected output in the chapter".to_owned(),
-    }
+    format!("{} --chapter {}", Hint::Accept, chapter.name)
 }
 
 /// Compares `actual` with the expected output of `step`. Returns a line index in the chapter, and a
@@ -315,11 +301,6 @@ pub(crate) fn accept_chapter(chapter: &Chapter) -> String {
     format!("accept with: {} --chapter {}", Hint::Accept, chapter.name)
 }
 
-/// Whether this block needs recorded output.
-pub(crate) fn recorded(block: &Block) -> bool {
-    block.action.has_output() && block.id.is_some()
-}
-
 /// A unified diff, without file names.
 pub(crate) fn unified(old: &[String], new: &[String]) -> Vec<String> {
     let text = |lines: &[String]| lines.iter().map(|l| format!("{l}\n")).collect::<String>();
@@ -341,10 +322,7 @@ pub(crate) fn has_shown_output(block: &Block, seen: &Seen) -> bool {
 }
 
 /// The output without the lines around it that a page need not show.
-pub(crate) fn essential<'l>(console: &Console, step: &Step, lines: &'l [String]) -> &'l [String] {
-    if console.page.is_none() {
-        return lines;
-    }
+pub(crate) fn essential<'l>(step: &Step, lines: &'l [String]) -> &'l [String] {
     let has_text = |line: &String| !colour::plain(line).trim().is_empty();
     let lines = &lines[lines.iter().position(has_text).unwrap_or(lines.len())..];
     let last = lines.iter().rposition(|line| has_text(line) && !step.remarks.contains(line));

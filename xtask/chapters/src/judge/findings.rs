@@ -11,7 +11,7 @@ use crate::record::{Seen, Sign};
 
 /// The findings of a run, and those that the text alone gives.
 pub(crate) fn all(block: &Block, seen: &Seen) -> Vec<Finding> {
-    let page = block.console().filter(|it| !it.is_lenient).and_then(|it| it.page.as_ref());
+    let page = block.console().filter(|it| !it.is_lenient).map(|console| &console.page);
     let mut findings = of_run(block, seen);
     findings.extend(page.iter().flat_map(|page| page.findings.clone()));
     findings

@@ -2,7 +2,7 @@
 //! in their [`Policy`].
 //!
 //! A wrong exit code or output always fails its block. A *finding* is another sign that the block
-//! does not work for a reader, and fails only a strict check.
+//! does not work for a reader, and fails it too, unless the header has `strict = false`.
 
 pub(crate) mod accept;
 mod advice;
@@ -99,6 +99,8 @@ pub(crate) struct Policy {
     pub(crate) is_strict: bool,
     /// Whether the output may be written into the text.
     pub(crate) writes_output: bool,
+    /// The positions of the blocks that start after a pause, as they would for a slower reader.
+    pub(crate) delayed: BTreeSet<usize>,
 }
 
 /// What is wrong with a block or a chapter. It passes if there are no drifts.

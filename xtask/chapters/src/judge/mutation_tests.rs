@@ -3,9 +3,10 @@
 
 use std::collections::BTreeMap;
 
+use super::real_chapter_tests::changed;
 use super::{Drift, compare, stale};
 use crate::document::redact::Memory;
-use crate::document::{self, Action, Block, Chapter, Console, Match, Step};
+use crate::document::{Action, Block, Chapter, Console, Match, Step};
 use crate::project::{Page, Project, documents, inputs, records};
 use crate::record::{BlockRecord, ChapterRecord, FileRecord, Files, Seen};
 
@@ -45,7 +46,7 @@ impl Clean {
     }
 
     fn record(&self, block: &Block) -> Option<&BlockRecord> {
-        self.replay.blocks.iter().find(|one| Some(&one.id) == block.id.as_ref())
+        self.replay.blocks.iter().find(|one| Some(&one.id) == block.key.as_ref())
     }
 
     fn seen(&self, block: &Block) -> Option<Seen> {
@@ -59,10 +60,7 @@ impl Clean {
 
     /// The chapter with one line of its text changed.
     fn edited(&self, line: usize, text: String) -> Chapter {
-        let mut source = self.chapter().source.clone();
-        source.lines[line] = text;
-        document::chapter(&self.chapter().name, source, &Project::own().unwrap().settings.defaults)
-            .expect("the change leaves a chapter")
+        changed(&self.page, |lines| lines[line].clone_from(&text)).expect("still a chapter")
     }
 
     /// Every command of every block, with its recorded output.
@@ -119,10 +117,10 @@ impl<'a> Spot<'a> {
         (0..count).filter(full).map(|line| Spot { clean, block, step, line }).collect()
     }
 
-    /// Finds the lines of this step's expected output that contain a wildcard (`...` or `[..]`).
+    /// Finds the lines of this step's expected output that are the wildcard `...`.
     fn wild(self) -> Vec<Spot<'a>> {
         let Spot { clean, block, step, .. } = self;
-        let open = |line: &String| line == "..." || line.contains("[..]");
+        let open = |line: &String| line == "...";
         let exact = self.console().how == Match::Exact;
         let lines = self.step().expected.iter().enumerate();
         let found = lines.filter(|(_, line)| exact && open(line)).map(|(line, _)| line);
@@ -141,14 +139,14 @@ impl<'a> Spot<'a> {
 fn project() -> Vec<Clean> {
     let project = Project::own().unwrap();
     let pages = documents::all(&project).expect("the book is read");
-    let rules = records::rules(&project, project.settings.language).expect("rules");
     let clean = |page: Page| {
         let record = records::read(&project, &page.chapter.name).expect("a record or none");
         let files = inputs::files(&project, &page.chapter);
         let (mut replay, mut memory) = (record.clone(), Memory::default());
         for block in &mut replay.blocks {
+            let rules = page.chapter.rules.within(&block.id);
             for line in block.steps.iter_mut().flat_map(|step| &mut step.lines) {
-                *line = rules.line(line, &[&record.chapter, &block.id], &mut memory);
+                *line = rules.line(line, &mut memory);
             }
         }
         Clean { page, record, replay, files }
@@ -227,9 +225,7 @@ fn rule(spots: &[Spot<'_>], dice: &mut Dice) -> String {
 fn wildcard(spots: &[Spot<'_>], dice: &mut Dice) -> String {
     let spot = dice.pick(spots);
     let (clean, at) = (spot.clean, spot.step().first + spot.line);
-    let old = &clean.chapter().source.lines[at];
-    let new = if old == "..." { "and more".to_owned() } else { old.replacen("[..]", "&", 1) };
-    let chapter = clean.edited(at, new);
+    let chapter = clean.edited(at, "and more".to_owned());
     let block = &chapter.blocks[spot.block];
     let drifts = stale::of_chapter(&chapter, &clean.record, &clean.files);
     assert!(
@@ -381,7 +377,7 @@ mod afterwards {
         let spot = dice.pick(literal);
         let mut record = spot.clean.record.clone();
         let block = spot.block();
-        let own = record.blocks.iter_mut().find(|one| Some(&one.id) == block.id.as_ref());
+        let own = record.blocks.iter_mut().find(|one| Some(&one.id) == block.key.as_ref());
         own.expect("recorded").steps[spot.step].lines[spot.line].push('!');
         let drifts = stale::of_chapter(spot.clean.chapter(), &record, &spot.clean.files);
         let found =
@@ -410,17 +406,11 @@ mod afterwards {
         };
         let some: Vec<&&Clean> = clean.iter().filter(alone).collect();
         let one = *dice.pick(&some);
-        let block = one.chapter().blocks.iter().rfind(|block| compare::recorded(block));
+        let block = one.chapter().blocks.iter().rfind(|block| block.id.is_some());
         let block = block.expect("a recorded block");
-        let mut source = one.chapter().source.clone();
-        source.lines.drain(block.span.0..=block.span.1);
-        source.origins.drain(block.span.0..=block.span.1);
-        let chapter = document::chapter(
-            &one.chapter().name,
-            source,
-            &Project::own().unwrap().settings.defaults,
-        )
-        .expect("still a chapter");
+        let (first, last) = block.extent;
+        let chapter = changed(&one.page, |lines| drop(lines.drain(first..=last)));
+        let chapter = chapter.expect("still a chapter");
         let drifts = stale::of_chapter(&chapter, &one.record, &one.files);
         let label = format!("block {}", block.label());
         let found =

@@ -13,7 +13,6 @@ use crate::record::StepPlace;
 
 const ADVICE: &str =
     "test the result in a hidden block: `setup`, and then `expect` with its output";
-const ADVICE_FOR_CHAPTER: &str = "add a block that tests the result, and shows its output";
 
 /// These programs only tell that a server has started.
 const STATUS_PROGRAMS: [&str; 6] = ["systemctl", "service", "journalctl", "ps", "pgrep", "pidof"];
@@ -25,7 +24,6 @@ pub(crate) fn notes(chapter: &Chapter, daemons: &[StepPlace]) -> Vec<Problem> {
     if chapter.header.machines.is_none() {
         return notes;
     }
-    let advice = if chapter.header.dialect.has_marks { ADVICE } else { ADVICE_FOR_CHAPTER };
     let own_file = chapter.source.at(0).file;
 
     let blocks = Vec::from_iter(chapter.blocks.iter().enumerate());
@@ -55,7 +53,7 @@ pub(crate) fn notes(chapter: &Chapter, daemons: &[StepPlace]) -> Vec<Problem> {
         }
 
         // What a server prints at its start does not show that it works.
-        let is_own = |block: &Block| !chapter.header.dialect.has_marks || block.at.file == own_file;
+        let is_own = |block: &Block| block.at.file == own_file;
         let last_own = part.iter().rfind(|(_, block)| is_own(block) && !steps(block).is_empty());
         match (last_start, last_own) {
             (_, None) => {}
@@ -63,15 +61,15 @@ pub(crate) fn notes(chapter: &Chapter, daemons: &[StepPlace]) -> Vec<Problem> {
                 let start = chapter.source.at(line);
                 notes.push(if is_own(&chapter.blocks[index]) {
                     let text = "nothing is compared after this server has started";
-                    Problem::new(start, format!("{text}; {advice}"))
+                    Problem::new(start, format!("{text}; {ADVICE}"))
                 } else {
                     let text =
                         format!("nothing is compared after the server at {start} has started");
-                    Problem::new(last.at.clone(), format!("{text}; {advice}"))
+                    Problem::new(last.at.clone(), format!("{text}; {ADVICE}"))
                 });
             }
             (None, Some((_, last))) if last_comparison.is_none() => {
-                let text = format!("nothing is compared up to this last block; {advice}");
+                let text = format!("nothing is compared up to this last block; {ADVICE}");
                 notes.push(Problem::new(last.at.clone(), text));
             }
             _ => {}

@@ -2,65 +2,33 @@
 //! output must be recorded again. After an edit to prose, the record stays valid.
 
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
 
 use super::accept::renew;
 use super::{Drift, stale};
-use crate::document::{self, Action, Block, Chapter, Source};
+use crate::document::{Action, Block, Chapter};
 use crate::project::{Page, Project, documents, inputs, records};
-use crate::record::{ChapterRecord, FileRecord, Files, Seen};
+use crate::record::{ChapterRecord, FileRecord, Seen};
 
-/// A chapter of the book, with the recorded output of its code blocks.
-struct Kept {
-    chapter: Chapter,
-    record: ChapterRecord,
-    files: Files,
+/// A chapter of the book after a change of its lines. `None` if it is no longer valid.
+pub(super) fn changed(page: &Page, change: impl Fn(&mut Vec<String>)) -> Option<Chapter> {
+    let mut lines = page.chapter.source.lines.clone();
+    change(&mut lines);
+    let texts = BTreeMap::from([(page.chapter.source.at(0).file.to_string(), lines.join("\n"))]);
+    documents::with_texts(&Project::own().unwrap(), page, &texts).ok()
 }
 
-impl Kept {
-    /// Applies `change` to a copy of the chapter's text. Returns the changed chapter and its
-    /// differences from the recorded run. Returns `None` if the new text is not a valid chapter.
-    /// The tests count `None` as a detected change, because an invalid chapter makes the build
-    /// fail.
-    fn drifts_after(&self, change: impl Fn(&mut Source)) -> Option<(Chapter, Vec<Drift>)> {
-        let mut source = self.chapter.source.clone();
-        change(&mut source);
-        let chapter = document::chapter(
-            &self.chapter.name,
-            source,
-            &Project::own().unwrap().settings.defaults,
-        )
-        .ok()?;
-        let drifts = stale::of_chapter(&chapter, &self.record, &self.files);
-        Some((chapter, drifts))
-    }
-
-    /// The line range of each code block.
-    fn fences(&self) -> Vec<RangeInclusive<usize>> {
-        let lines = &self.chapter.source.lines;
-        let open = |fence: &crate::document::block::Fence| {
-            let origins = &self.chapter.source.origins;
-            origins.iter().position(|at| *at == fence.at).expect("a line of the chapter")
-        };
-        let close = |open: usize| {
-            let mark: String = lines[open].chars().take_while(|c| *c == '`').collect();
-            let end = lines[open + 1..].iter().position(|line| line.starts_with(&mark));
-            open..=open + 1 + end.expect("a closed fence")
-        };
-        self.chapter.fences.iter().map(|fence| close(open(fence))).collect()
-    }
-}
-
-/// All chapters of the book, as they are checked in. A page that runs nothing has no record.
-fn kept() -> Vec<Kept> {
+/// How a chapter differs from its record after a change.
+fn drifts_after(page: &Page, change: impl Fn(&mut Vec<String>)) -> Option<Vec<Drift>> {
     let project = Project::own().unwrap();
-    let one = |page: Page| {
-        let record = records::read(&project, &page.chapter.name).expect("a record or none");
-        let files = inputs::files(&project, &page.chapter);
-        Kept { chapter: page.chapter, record, files }
-    };
-    let pages = documents::all(&project).expect("the book is read").into_iter();
-    pages.filter(|page| !page.chapter.blocks.is_empty()).map(one).collect()
+    let record = records::read(&project, &page.chapter.name).unwrap();
+    let files = inputs::files(&project, &page.chapter);
+    Some(stale::of_chapter(&changed(page, change)?, &record, &files))
+}
+
+fn recorded_pages() -> Vec<Page> {
+    let mut pages = documents::all(&Project::own().unwrap()).expect("the book is read");
+    pages.retain(|page| page.chapter.is_recorded && page.chapter.header.needs_toolkit());
+    pages
 }
 
 /// The tests edit only every 23rd code block of the book. Each edit requires parsing the chapter
@@ -68,33 +36,21 @@ fn kept() -> Vec<Kept> {
 const STEP: usize = 23;
 
 #[test]
-fn edited_and_removed_blocks_are_reported_with_place() {
-    let all = kept();
-    let fences = all.iter().flat_map(|one| {
-        let own = one.fences().into_iter().enumerate();
-        own.map(move |(index, lines)| (one, index, lines))
-    });
+fn edited_and_removed_blocks_are_reported() {
+    let all = recorded_pages();
+    let blocks = all.iter().flat_map(|page| page.chapter.blocks.iter().map(move |it| (page, it)));
     let (mut edits, mut removals) = (0, 0);
-    for (one, index, lines) in fences.step_by(STEP) {
-        let open = *lines.start();
-        let at = one.chapter.source.at(open);
-        // Add one letter to the block's language name. This tiny edit keeps the Markdown valid.
-        let edit = |source: &mut Source| source.lines[open].insert(3, 'x');
-        if let Some((_, drifts)) = one.drifts_after(edit) {
-            assert!(drifts.iter().any(|drift| drift.at == at), "{at}: an edit is not reported");
+    for (page, block) in blocks.step_by(STEP) {
+        let step = block.console().and_then(|console| console.steps.first());
+        if let Some(step) = step.filter(|step| step.command.contains(' '))
+            && let Some(drifts) = drifts_after(page, |lines| lines[step.line].push_str(" x"))
+        {
+            assert!(drifts.iter().any(|drift| drift.at == block.at), "{}: an edit", block.at);
             edits += 1;
         }
-        let remove = |source: &mut Source| {
-            source.lines.drain(lines.clone());
-            source.origins.drain(lines.clone());
-        };
-        // Without its only block, a page runs nothing, and needs no record.
-        if let Some((chapter, drifts)) = one.drifts_after(remove)
-            && !chapter.blocks.is_empty()
-        {
-            let next = chapter.fences.get(index).map(|fence| fence.at.clone());
-            let next = next.unwrap_or_else(|| chapter.source.at(usize::MAX));
-            assert!(drifts.iter().any(|drift| drift.at == next), "{at}: a removal is not reported");
+        let (first, last) = block.extent;
+        if let Some(drifts) = drifts_after(page, |lines| drop(lines.drain(first..=last))) {
+            assert_ne!(drifts, [], "{}: a removal is not reported", block.at);
             removals += 1;
         }
     }
@@ -103,30 +59,19 @@ fn edited_and_removed_blocks_are_reported_with_place() {
 
 #[test]
 fn new_block_is_reported_and_new_prose_is_not() {
-    for one in kept().into_iter().step_by(STEP / 4) {
-        let end = one.chapter.source.lines.len();
-        let last = one.chapter.source.at(end - 1);
-        let add = |lines: &[&str], source: &mut Source| {
-            source.lines.extend(lines.iter().map(|&line| line.to_owned()));
-            source.origins.extend((1..=lines.len()).map(|more| {
-                let mut at = last.clone();
-                at.line += more;
-                at
-            }));
-        };
-        let (_, drifts) =
-            one.drifts_after(|source| add(&["", "```sh", "ls", "```"], source)).expect("text");
-        assert_eq!(drifts.len(), 1, "{}: {drifts:?}", one.chapter.name);
-        assert_eq!(drifts[0].at.line, last.line + 2);
-        let (_, drifts) =
-            one.drifts_after(|source| add(&["", "More words."], source)).expect("text");
-        assert!(drifts.is_empty(), "{}: {drifts:?}", one.chapter.name);
+    for page in recorded_pages().into_iter().step_by(STEP / 4) {
+        let after = |text: &str| drifts_after(&page, |lines| lines.push(text.to_owned())).unwrap();
+        let drifts = after("\n<!-- quorate: skip -->\n```sh\nls\n```");
+        let lines = Vec::from_iter(drifts.iter().map(|drift| drift.at.line));
+        assert_eq!(lines, [page.chapter.source.lines.len() + 3], "{}", page.path);
+        assert_eq!(after("\nMore words."), [], "{}", page.path);
     }
 }
 
 /// A chapter in which no code block has recorded output.
-const SILENT: &str = "```console {node=h1 hide}\n$ true\n```\n\n\
-                      ```yaml {file=x.yaml node=h1 to=/x}\n```\n\nWords.\n\n```sh\nls\n```\n";
+const SILENT: &str = "@run hide\n```console\n$ true\n```\n\n\
+                      @file=x.yaml node=h1 to=/x\n```yaml\n```\n\n\
+                      Words.\n\n@skip\n```sh\nls\n```\n";
 
 #[test]
 fn block_without_record_is_blessed_after_a_run() {
@@ -139,10 +84,10 @@ fn block_without_record_is_blessed_after_a_run() {
     let ran = |block: &Block| matches!(block.action, Action::Console(_) | Action::File(_));
     assert_eq!(first.blocks.iter().filter(|block| ran(block)).count(), 2);
     for (old, new, line, needs_run) in [
-        ("$ true", "$ false", 2, true),
-        ("to=/x", "to=/y", 6, true),
-        ("node=h1 to", "node=h2 to", 6, true),
-        ("ls", "ls -l", 11, false),
+        ("$ true", "$ false", 3, true),
+        ("to=/x", "to=/y", 8, true),
+        ("node=h1 to", "node=h2 to", 8, true),
+        ("ls", "ls -l", 14, false),
         ("Words.", "Other words.", 0, false),
     ] {
         let edited = chapter(&SILENT.replace(old, new));

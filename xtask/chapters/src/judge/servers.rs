@@ -97,8 +97,7 @@ pub(crate) fn stop_of<'b>(block: &'b Block, name: &str) -> Option<&'b Step> {
 /// Whether a block may end the background commands of a node with a failure.
 pub(crate) fn may_end(chapter: &Chapter, block: &Block, node: &String) -> bool {
     match &block.action {
-        // A chapter has never had to declare that a client fails with its server.
-        Action::Event { .. } => clears(block, node) || chapter.header.dialect.events_excuse_servers,
+        Action::Event { .. } => clears(block, node),
         Action::Console(console) if block.place.nodes(&chapter.header.names).contains(node) => {
             console.steps.iter().any(|step| Command::of(&step.command).signals())
         }

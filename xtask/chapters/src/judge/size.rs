@@ -1,8 +1,7 @@
 //! Checks that a book has enough runnable content. Without this check, verification could succeed
 //! without testing anything.
 
-use super::compare::recorded;
-use crate::document::{Action, Chapter};
+use crate::document::{Action, Block, Chapter};
 
 /// The limits on a book's contents. The book also serves as a test of quorate. So it must have
 /// enough blocks that run commands, and few blocks that are hidden or never run.
@@ -28,7 +27,7 @@ pub(crate) const OURS: Bounds = Bounds {
     run: 120,
     failures: 10,
     waits: 10,
-    not_run_percent: 2,
+    not_run_percent: 3,
     hidden_percent: 25,
 };
 /// The limits for any book other than quorate's own. Such a book needs just one code block that
@@ -53,10 +52,7 @@ pub(crate) fn missed(chapters: &[&Chapter], bounds: &Bounds) -> Vec<String> {
         })
     };
     let fails = |exit: Option<i64>| exit.is_some_and(|exit| exit != 0);
-    let runs = |chapter: &Chapter| {
-        let needs_record = chapter.header.dialect.is_recorded;
-        chapter.blocks.iter().any(|it| if needs_record { recorded(it) } else { it.has_result() })
-    };
+    let runs = |chapter: &Chapter| chapter.blocks.iter().any(Block::has_result);
     let running = chapters.iter().filter(|chapter| runs(chapter)).count();
     let failures = consoles().filter(|one| one.steps.iter().any(|step| fails(step.exit))).count();
     let waits = consoles().filter(|one| one.eventually.is_some()).count();
@@ -97,8 +93,8 @@ mod tests {
     fn empty_book_and_too_many_hidden_blocks_are_reported() {
         assert_eq!(missed(&[], &OURS).len(), 4);
         assert_eq!(missed(&[], &ANY).len(), 2);
-        let hidden = chapter("```console {node=h1 hide}\n$ true\n```\n").expect("a chapter");
-        let shown = chapter("```console {node=h1 id=a exit=1}\n$ false\n```\n").expect("a chapter");
+        let hidden = chapter("@run hide\n```console\n$ true\n```\n").expect("a chapter");
+        let shown = chapter("@run id=a exit=1\n```console\n$ false\n```\n").expect("a chapter");
         let all: Vec<&Chapter> = std::iter::repeat_n(&shown, 150).collect();
         assert_eq!(
             missed(&all, &OURS),

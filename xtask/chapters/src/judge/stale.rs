@@ -5,61 +5,48 @@ use std::collections::BTreeMap;
 use similar::{Algorithm, DiffTag, capture_diff_slices};
 
 use super::Drift;
-use super::compare::{accept, accept_chapter, difference, fits, recorded, unified};
-use crate::document::{Action, At, Block, Chapter, Rules};
+use super::compare::{accept, accept_chapter, unified};
+use crate::document::{Action, At, Block, Chapter, Shown};
 use crate::record::{
-    self, BlockRecord, ChapterRecord, FileRecord, Files, Seen, recording, timeline, topology,
+    BlockRecord, ChapterRecord, FileRecord, Files, Seen, recording, timeline, topology,
 };
 use lab::surroundings::Hint;
 
 /// Checks that a chapter, and the files that it shows, still match the chapter's recording.
 /// Building the book fails if there is any difference. `files` holds the current text of each file.
 pub(crate) fn of_chapter(chapter: &Chapter, record: &ChapterRecord, files: &Files) -> Vec<Drift> {
-    let outdated =
-        if !record.chapter.is_empty() && record.schema != record::schema(chapter.header.language) {
-            Some("was recorded in another version of the chapter format".to_owned())
-        } else {
-            let nodes = record.nodes.as_ref().filter(|_| record.has_other_nodes(&chapter.header));
-            nodes.map(|nodes| format!("was recorded on other nodes: {nodes}"))
-        };
-    if let Some(what) = outdated {
+    if let Some(nodes) = record.nodes.as_ref().filter(|_| record.has_other_nodes(&chapter.header)) {
+        let what = format!("was recorded on other nodes: {nodes}");
         return vec![Drift::of_chapter(chapter, &what, accept_chapter(chapter))];
     }
     let mut drifts = Vec::new();
     let mut left: BTreeMap<&str, &BlockRecord> =
         record.blocks.iter().map(|block| (block.id.as_str(), block)).collect();
     for block in &chapter.blocks {
-        if recorded(block) || block.has_result() {
-            let record = block.id.as_deref().and_then(|id| left.remove(id));
-            drifts.extend(block_record(chapter, block, record));
+        if let Some(key) = &block.key {
+            drifts.extend(block_record(chapter, block, left.remove(key.as_str())));
         }
-        if let Action::File(shown) = &block.action {
+        if let Action::File(shown @ Shown { is_inline: false, .. }) = &block.action {
             let (now, then) = (files.get(&shown.path), record.files.get(&shown.path));
             drifts.extend(file_record(block, &shown.path, now, then));
         }
     }
-    for id in left.keys() {
+    // The key of a block without an ID means nothing to its author.
+    for id in left.keys().filter(|key| !key.starts_with('_')) {
         let what = "has a record, but is no longer in the chapter";
         let drift = Drift::of_chapter(chapter, what, accept_chapter(chapter));
         drifts.push(Drift { label: format!("block {id}"), ..drift });
     }
-    // A page of version 2 without commands claims nothing, so it needs no record.
-    if !chapter.blocks.is_empty() || chapter.header.dialect.is_explicit {
-        drifts.extend(fences(chapter, record, &drifts));
-    }
+    drifts.extend(fences(chapter, record, &drifts));
     drifts
 }
 
 /// Reports the blocks whose record has a value that a rule now hides.
-pub(crate) fn secrets(chapter: &Chapter, record: &ChapterRecord, rules: &Rules) -> Vec<Drift> {
+pub(crate) fn secrets(chapter: &Chapter, record: &ChapterRecord) -> Vec<Drift> {
     let has_secret = |block: &&Block| {
         let own = record.of(block);
-        chapter.header.dialect.shows_real_values
-            && matches!(
-                block.action,
-                Action::Console(_) | Action::Picture(_) | Action::Recording(_)
-            )
-            && own.is_some_and(|own| own.has_secret(&chapter.name, rules))
+        matches!(block.action, Action::Console(_) | Action::Picture(_) | Action::Recording(_))
+            && own.is_some_and(|own| own.has_secret(&block.rules))
     };
     let what = "has a record with a value that a rule now hides";
     let drift = |block| Drift::of_block(block, what, accept_chapter(chapter));
@@ -75,35 +62,27 @@ pub(crate) fn secrets(chapter: &Chapter, record: &ChapterRecord, rules: &Rules) 
 /// - the destination path in a block that copies a file.
 fn fences(chapter: &Chapter, record: &ChapterRecord, reported: &[Drift]) -> Vec<Drift> {
     let then: Vec<&str> = record.fences.iter().map(String::as_str).collect();
-    let now: Vec<&str> = chapter.fences.iter().map(|fence| fence.digest.as_str()).collect();
-    let drift = |at: At, label: String, what: &str| Drift {
-        at,
-        label,
-        what: what.to_owned(),
-        diff: Vec::new(),
-        next: accept_chapter(chapter),
-    };
+    let blocks = Vec::from_iter(chapter.own_blocks());
+    let now: Vec<&str> = blocks.iter().map(|block| block.digest.as_str()).collect();
     let mut drifts = Vec::new();
     for op in capture_diff_slices(Algorithm::Myers, &then, &now) {
         if op.tag() == DiffTag::Equal {
             continue;
         }
         let (old, new) = (op.old_range(), op.new_range());
-        let next = chapter.fences.get(new.end).map(|fence| fence.at.clone());
-        for fence in &chapter.fences[new.clone()] {
-            if reported.iter().all(|drift| drift.at != fence.at) {
-                let block = chapter.blocks.iter().find(|block| block.at == fence.at);
-                let label = block.map(|block| format!("block {}", block.label()));
-                let label = label.unwrap_or_else(|| "fence".to_owned());
+        let next = blocks.get(new.end).map(|block| block.at.clone());
+        for block in &blocks[new.clone()] {
+            if reported.iter().all(|drift| drift.at != block.at) {
                 let what = "was added or edited since the chapter was recorded";
-                drifts.push(drift(fence.at.clone(), label, what));
+                drifts.push(Drift::of_block(block, what, accept_chapter(chapter)));
             }
         }
         if old.len() > new.len() {
             let at = next.unwrap_or_else(|| chapter.source.at(usize::MAX));
             let what =
                 "is missing: a recorded code block before this line was removed from the chapter";
-            drifts.push(drift(at, "fence".to_owned(), what));
+            let drift = Drift::of_chapter(chapter, what, accept_chapter(chapter));
+            drifts.push(Drift { at, label: "fence".to_owned(), ..drift });
         }
     }
     drifts
@@ -111,7 +90,7 @@ fn fences(chapter: &Chapter, record: &ChapterRecord, reported: &[Drift]) -> Vec<
 
 fn block_record(chapter: &Chapter, block: &Block, record: Option<&BlockRecord>) -> Option<Drift> {
     let drift = |what: &str, diff: Vec<String>| {
-        let next = format!("record it with: {}", accept(chapter, block));
+        let next = format!("record it with: {}", accept(chapter));
         Some(Drift { diff, ..Drift::of_block(block, what, next) })
     };
     let Some(record) = record else { return drift("has no record", Vec::new()) };
@@ -139,8 +118,6 @@ fn record_diff(chapter: &Chapter, block: &Block, record: &BlockRecord) -> Vec<St
         if step.command != got.command {
             diff.push(format!("{:>5} | $ {}", chapter.source.at(step.line).line, step.command));
             diff.push(format!("      recorded: $ {}", got.command));
-        } else if !chapter.header.dialect.shows_real_values && !fits(console, step, &got.lines) {
-            diff.extend(difference(chapter, console, step, &got.lines).1);
         }
     }
     diff
@@ -171,7 +148,12 @@ fn file_record(
 }
 
 /// Compares the picture or the table that a block has just made with its record.
-pub(crate) fn figure(block: &Block, seen: &Seen, record: &ChapterRecord) -> Option<Drift> {
+pub(crate) fn figure(
+    chapter: &Chapter,
+    block: &Block,
+    seen: &Seen,
+    record: &ChapterRecord,
+) -> Option<Drift> {
     let then = &record.of(block)?.steps.first()?.lines;
     let now = &seen.steps.first()?.lines;
     let what = match &block.action {
@@ -192,6 +174,6 @@ pub(crate) fn figure(block: &Block, seen: &Seen, record: &ChapterRecord) -> Opti
         Action::Recording(_) => unified(&recording::summary(then), &recording::summary(now)),
         _ => unified(then, now),
     };
-    let next = format!("accept with: {} --block {}", Hint::Accept, block.label());
+    let next = accept_chapter(chapter);
     Some(Drift { diff, ..Drift::of_block(block, what, next) })
 }

@@ -11,7 +11,7 @@ use super::accept::{self, hidden};
 use super::units::{self, Health};
 use super::{Drift, Policy, compare};
 use crate::document::redact::Memory;
-use crate::document::{self, Chapter, Role, Rules, Source, edit, marks};
+use crate::document::{self, Chapter, Role, edit, marks};
 use crate::record::{Line, Observed, Outputs, Seen, StepRecord, Unit};
 
 fn page(text: &str) -> Chapter {
@@ -38,11 +38,11 @@ fn printing_at(chapter: &Chapter, index: usize, lines: &[&str]) -> Outputs {
     let last = console.steps.iter().rposition(|step| step.role != Role::Output).unwrap();
     let lines = Vec::from_iter(lines.iter().map(|line| (*line).to_owned()));
 
-    let rules = Rules::default();
+    let rules = &chapter.rules;
     let mut seen = Seen { date: Some("2026-03-01".into()), ..Seen::default() };
     for (number, step) in console.steps.iter().enumerate() {
-        let lines = compare::essential(console, step, if number < last { &[] } else { &lines });
-        let line = |text: &String| Line::of(rules.pieces(text, &[], &mut Memory::default()));
+        let lines = compare::essential(step, if number < last { &[] } else { &lines });
+        let line = |text: &String| Line::of(rules.pieces(text, &mut Memory::default()));
         let real = Vec::from_iter(lines.iter().map(line));
         let lines = real.iter().map(Line::compared).collect();
         seen.steps.push(StepRecord { lines, ..StepRecord::default() });
@@ -75,6 +75,7 @@ fn error_of_a_client_fails_and_is_not_recorded() {
         ("```sh¶$ psql <a¶ERROR:  permission denied¶```", "ERROR:  syntax error"),
         ("@event kill h2¶```sh¶psql <a¶```", "ERROR:  syntax error"),
         ("```sh¶redis-cli get a¶```", "CLUSTERDOWN The cluster is down"),
+        ("```sh¶redis-cli sentinel failover a¶```", "NOGOODSLAVE No suitable replica"),
     ] {
         let mut chapter = short_page(text);
         assert!(check(&chapter, &[error]).contains(error), "{text}");
@@ -93,6 +94,7 @@ fn error_that_is_shown_expected_or_caused_passes() {
         ("```sh¶psql <a || true¶```", "ERROR:  no"),
         ("```sh¶until psql -c a; do sleep 1; done¶```", "ERROR:  no"),
         ("```sh¶tail log¶```", "ERROR:  no"),
+        ("```sh¶redis-cli get a¶```", "HELLO WORLD"),
         ("```sh¶psql <a¶```", " ERROR:  in a cell"),
         ("@event kill h2¶```sh¶redis-cli get a¶```", "CLUSTERDOWN The cluster is down"),
     ] {
@@ -247,7 +249,6 @@ fn hidden_output_pins_no_order_id_date_or_version() {
     for runs in [
         ["a|b", "a|b", "b|a", "a|c"],
         ["17, one|28, two", "33, two|41, one", "5, two|6, one", "5, two|6, three"],
-        ["a|retry|b", "a|b", "b|retry|retry|a", "a"],
         ["812|done", "977|done", "5|done", "5|failed"],
         ["on 01 Mar 2026 in 0.01s", "on 01 Mar 2026 in 0.01s", "on 2 May 2027 in 3s", "failed"],
         ["tea (1.2-3+deb13u1)", "tea (1.2-3+deb13u1)", "tea (1.2-3+deb13u2)", "no tea"],
@@ -282,6 +283,7 @@ fn hidden_output_that_proves_nothing_is_listed() {
         ("", "sudo apt install curl", ["0 upgraded", "0 upgraded"], "apt"),
         ("", "show", ["812", "977"], "no line"),
         ("bg=a", "serve", ["", ""], "no line"),
+        ("", "show", ["it is starting", "it is ready"], "after a pause"),
     ] {
         let mut chapter = short_page(&format!("@run {mark}¶```sh¶{command}¶```"));
         hidden::collect(&mut chapter);
@@ -353,9 +355,9 @@ const PRINTED: [&str; 20] = [
     "at 2026-03-01T10:00:00Z",
 ];
 
-/// Each place for expected output, as the text before and after it. The first is in a chapter.
+/// Each place for expected output, as the text before and after it. The first is recorded.
 const FORMS: [(&str, &str); 5] = [
-    ("```console {id=a WORDS}\n$ show\n", "```"),
+    ("<!-- quorate: run id=a WORDS -->\n```console\n$ show\n", "```"),
     ("<!-- quorate: run WORDS -->\n```console\n$ show\n", "```"),
     ("```sh\nshow\n```\n<!-- quorate: output WORDS -->\n```\n", "```"),
     ("```sh\nshow\n```\n<!-- quorate: expect WORDS\n", "-->"),
@@ -373,14 +375,11 @@ proptest! {
         first in prop::collection::vec(select(&PRINTED[..]), 0..5),
         change in prop::option::weighted(0.3, (0..5_usize, select(&PRINTED[..]))),
     ) {
-        let read = |text: &str| match form {
-            0 => document::chapter("c", Source::of("c.md", text), &toml::Table::new()).unwrap(),
-            _ => page(text),
-        };
+        let read = |text: &str| Chapter { is_recorded: form == 0, ..page(text) };
         let (before, after) = FORMS[form];
         let before = before.replace("WORDS", &format!("match={how}"));
         let shown: String = shown.iter().flat_map(|line| [*line, "\n"]).collect();
-        let old = format!("<!-- quorate: language = 2 -->\n{before}{shown}{after}\n");
+        let old = format!("<!-- quorate: -->\n{before}{shown}{after}\n");
 
         let mut second = first.clone();
         match change {

@@ -9,7 +9,7 @@ use std::time::SystemTime;
 use serde::{Deserialize, Serialize};
 
 use super::{Project, directory, host_files, inputs, records};
-use crate::document::{Chapter, Header, Making, Place, digest, sum};
+use crate::document::{Chapter, Making, Place, digest, sum};
 use crate::record::check::{CheckRecord, Circumstances};
 use crate::record::{Pictures, StepPlace};
 
@@ -33,7 +33,7 @@ pub(crate) struct Note {
 }
 
 /// Increase this version when you change how chapters are run or compared.
-const RUNNER: &str = concat!("8 ", env!("CARGO_PKG_VERSION"));
+const RUNNER: &str = concat!("9 ", env!("CARGO_PKG_VERSION"));
 
 /// A digest of what a result depends on besides the [`inputs`].
 pub(crate) fn key(project: &Project, chapter: &Chapter, image: &str, toolkit: &str) -> String {
@@ -55,9 +55,9 @@ pub(crate) fn inputs(project: &Project, chapter: &Chapter) -> String {
     }
     parts.extend(inputs::programs(project, chapter).into_values());
     parts.extend(directory::fingerprint(project, chapter));
-    if chapter.header.dialect.is_recorded {
+    parts.push(chapter.rules.sum.clone());
+    if chapter.is_recorded {
         parts.push(project.read(&records::path(project, &chapter.name)).unwrap_or_default());
-        parts.extend(records::rules_text(project).ok().flatten());
     }
     digest(&parts)
 }
@@ -76,15 +76,11 @@ pub(crate) fn has_passed(project: &Project, chapter: &Chapter) -> bool {
     chapter.header.making == Making::Nothing || current(project, chapter).is_some()
 }
 
-/// What readers are told about a chapter. `None` for version 1, if nothing is meant to run, and for
-/// a page that has not passed.
+/// What readers are told about a chapter. `None` if nothing is meant to run, and if it has neither
+/// passed nor a record.
 pub(crate) fn record(project: &Project, chapter: &Chapter) -> Option<CheckRecord> {
-    let Header { dialect, making, .. } = chapter.header;
     let has_commands = chapter.blocks.iter().any(|block| block.action.has_output());
-    if !dialect.shows_real_values || making == Making::Nothing {
-        return None;
-    }
-    if dialect.is_recorded && !has_commands {
+    if chapter.header.making == Making::Nothing || (chapter.is_recorded && !has_commands) {
         return None;
     }
 
@@ -92,7 +88,7 @@ pub(crate) fn record(project: &Project, chapter: &Chapter) -> Option<CheckRecord
         Some(Note { circumstances, pictures, .. }) => {
             Some(CheckRecord { pictures, ..CheckRecord::passed(chapter, Some(circumstances)) })
         }
-        None => dialect.is_recorded.then(|| CheckRecord::passed(chapter, None)),
+        None => chapter.is_recorded.then(|| CheckRecord::passed(chapter, None)),
     }
 }
 
@@ -101,14 +97,11 @@ pub(crate) fn current(project: &Project, chapter: &Chapter) -> Option<Note> {
     (note.inputs == inputs(project, chapter)).then_some(note)
 }
 
+/// The note counts whether the check has named the page or its book.
 fn path(project: &Project, chapter: &Chapter) -> PathBuf {
-    if !chapter.header.dialect.is_recorded {
-        // The note counts whether the check has named the page or its book.
-        let file = project.root().join(&*chapter.source.at(0).file);
-        let name = digest(&[fs::canonicalize(&file).unwrap_or(file).display().to_string()]);
-        return lab::surroundings::get().cache.join(format!("pages/checked/{name}.json"));
-    }
-    project.work().join("checked").join(format!("{}.json", chapter.name))
+    let file = project.root().join(&*chapter.source.at(0).file);
+    let name = digest(&[fs::canonicalize(&file).unwrap_or(file).display().to_string()]);
+    lab::surroundings::get().cache.join(format!("pages/checked/{name}.json"))
 }
 
 /// The day in UTC, like `2026-03-01`.

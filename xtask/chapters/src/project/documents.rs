@@ -6,14 +6,11 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 
-use super::limit::Limit;
 use super::page_files::PageFile;
 use super::{Project, examples, inputs, records};
-use crate::document::marks::Sort;
-use crate::document::settings::Settings;
-use crate::document::{self, Chapter, Language, Making, Problem, Source, problem, source};
-use lab::project::CHAPTER_HEADER;
-use lab::surroundings;
+use crate::document::marks::NO_HEADER;
+use crate::document::markup::Part;
+use crate::document::{self, Chapter, Making, Problem, Source, marks, problem, source};
 
 /// A page of the book: its path and its parsed text.
 #[derive(Clone, Debug)]
@@ -69,9 +66,9 @@ fn loose_pages(project: &Project, files: &[PageFile]) -> (Vec<Page>, Vec<Problem
                 .map_err(|error| one(format!("cannot read the page: {error}")))?;
             // A file in another encoding is a mistake only if it has a header.
             let (text, _, is_malformed) = encoding_rs::UTF_8.decode(&bytes);
-            let chapter = document::marks::read(path, &text, &|earlier| project.read(earlier))?;
+            let chapter = marks::read(path, &text, &|earlier| project.read(earlier))?;
             match chapter.header.making {
-                Making::Nothing if *is_named => Err(one(document::marks::NO_HEADER.into())),
+                Making::Nothing if *is_named => Err(one(NO_HEADER.into())),
                 Making::Fresh if is_malformed || text.contains('\0') => {
                     Err(one("the page is not in UTF-8; save it in that encoding".into()))
                 }
@@ -125,17 +122,14 @@ pub(crate) fn unlisted(project: &Project, pages: &[Page]) -> anyhow::Result<Vec<
     for Page { path, chapter } in pages {
         let starts = chapter.source.origins.iter().filter(|at| at.line == 1);
         used.extend(starts.map(|at| project.root.join(&*at.file)));
-        used.extend(
-            inputs::file_blocks(chapter).map(|(_, path)| inputs::locate(project, chapter, path)),
-        );
+        used.extend(inputs::file_blocks(chapter).map(|(_, path)| project.root.join(path)));
         let text = project.limit.read_text(&src.join(path)).unwrap_or_default();
         used.extend(source::directives(&text).map(|(_, to)| src.join(source::beside(path, to))));
         used.push(src.join(path));
     }
     let used: Vec<_> = used.iter().filter_map(|file| fs::canonicalize(file).ok()).collect();
     let is_unlisted = |file: &PathBuf| {
-        let has_header =
-            |text: String| text.starts_with(CHAPTER_HEADER) && !is_page(project, &text);
+        let has_header = |text: String| !matches!(marks::keys_of(&Source::of("", &text)), Ok(None));
         file.extension().is_some_and(|extension| extension == "md")
             && fs::canonicalize(file).is_ok_and(|file| !used.contains(&file))
             && project.limit.read_text(file).is_ok_and(has_header)
@@ -157,115 +151,56 @@ pub(crate) fn unlisted(project: &Project, pages: &[Page]) -> anyhow::Result<Vec<
 
 /// Reads the chapter in the file `path`, which `SUMMARY.md` calls `page`.
 pub(crate) fn load(project: &Project, path: &str, page: &str) -> Result<Chapter, Vec<Problem>> {
-    if let Ok(text) = project.read(path)
-        && is_page(project, &text)
-    {
-        let chapter = document::marks::read(path, &text, &|other| project.read(other))?;
-        let problems = inputs::check(project, &chapter);
-        let chapter = Chapter { name: name_of(page, path), ..chapter };
-        return if problems.is_empty() { Ok(chapter) } else { Err(problems) };
+    let mut chapter = parse(project, path, page, &BTreeMap::new())?;
+    let mut problems = inputs::check(project, &chapter);
+    let has_header = chapter.header.making != Making::Nothing;
+    // In quorate's own book, each transcript must run, and each output must be recorded.
+    if project.is_own && !has_header {
+        let is_transcript = |code: &Part| code.language() == "console";
+        let first = Part::fences(&chapter.source.lines).find(is_transcript);
+        problems.extend(first.map(|code| Problem::new(chapter.source.at(code.span.0), NO_HEADER)));
+    }
+    chapter.is_recorded = project.read(&records::path(project, &chapter.name)).is_ok()
+        || (project.is_own && has_header && !chapter.blocks.is_empty());
+    if problems.is_empty() { Ok(chapter) } else { Err(problems) }
+}
+
+/// Reads a chapter, as if these files had these texts.
+pub(crate) fn parse(
+    project: &Project,
+    path: &str,
+    page: &str,
+    texts: &BTreeMap<String, String>,
+) -> Result<Chapter, Vec<Problem>> {
+    let read = |path: &str| texts.get(path).cloned().map_or_else(|| project.read(path), Ok);
+    let text = read(path).map_err(|error| {
+        let at = problem::At { file: path.into(), line: 1 };
+        vec![Problem::new(at, format!("cannot read {path}: {error}"))]
+    })?;
+    if !project.is_book() {
+        return marks::read(path, &text, &read);
     }
 
-    let source = match source::load(path, &|path| project.read(path)) {
-        Ok(source) => source,
-        Err(problem) => ordinary_page(project, path).ok_or_else(|| vec![problem])?,
-    };
-    let name = name_of(page, &source.at(0).file);
-    if project.is_own && !source.lines[0].contains(CHAPTER_HEADER) {
-        // Each command in quorate's book must run. The rules of version 1 demand that.
-        document::chapter(&name, source.clone(), &toml::Table::new())?;
-    }
-    let chapter = document::chapter(&name, source, &project.settings.defaults)?;
-    let problems = inputs::check(project, &chapter);
-    if problems.is_empty() { Ok(chapter) } else { Err(problems) }
+    // `a/intro.md` is `a-intro`. An example has the name of its directory, and the book's settings.
+    let example = examples::of_readme(path).filter(|_| path == page);
+    let place = example.map_or(path.to_owned(), |name| project.page_path(&format!("{name}.md")));
+    let name = example.unwrap_or(page.strip_suffix(".md").unwrap_or(page)).replace('/', "-");
+    Ok(Chapter { name, ..marks::read_as(path, &place, &text, &read)? })
 }
 
 /// Reads a chapter again, as if these files had these texts.
 pub(crate) fn with_texts(
     project: &Project,
-    page: &Page,
+    Page { path, chapter }: &Page,
     texts: &BTreeMap<String, String>,
 ) -> Result<Chapter, Vec<Problem>> {
-    let read = |path: &str| texts.get(path).cloned().map_or_else(|| project.read(path), Ok);
-    let chapter = &page.chapter;
-    let new = if chapter.header.dialect.has_marks {
-        let path = &*chapter.source.at(0).file;
-        let text = read(path).map_err(|error| {
-            vec![Problem::new(chapter.source.at(0), format!("cannot read the page: {error}"))]
-        })?;
-        document::marks::read(path, &text, &read)?
-    } else {
-        // The path of an example outside the book starts at the project's root.
-        let in_book = project.page_path(&page.path);
-        let path = if read(&in_book).is_ok() { &in_book } else { &page.path };
-        let source = source::load(path, &read).map_err(|problem| vec![problem])?;
-        document::chapter(&chapter.name, source, &project.settings.defaults)?
-    };
+    let new = parse(project, &chapter.source.at(0).file, path, texts)?;
     // The header keeps what the command line has changed.
-    Ok(Chapter { name: chapter.name.clone(), header: chapter.header.clone(), ..new })
-}
-
-/// Whether a file of the book is a page with marks, and not a chapter.
-fn is_page(project: &Project, text: &str) -> bool {
-    if project.is_own || project.settings.language == Language::One {
-        return false;
-    }
-    match Sort::of(text) {
-        Sort::Page => true,
-        Sort::Chapter => false,
-        Sort::Ordinary | Sort::Either => project.settings.has_marks && !text.is_empty(),
-    }
-}
-
-/// Stands for a page of a book of version 2 that has no header, and that only mdBook can read.
-/// It may be empty, or include a part of a file.
-fn ordinary_page(project: &Project, path: &str) -> Option<Source> {
-    let is_allowed = project.settings.language == Language::Two && !project.is_own;
-    let text = project.read(path).ok().filter(|_| is_allowed)?;
-    let first = text.lines().next().unwrap_or_default();
-    let may_have_header = text.contains(CHAPTER_HEADER) || first.contains(".md}}");
-    source::load(path, &|_| Ok("\n".to_owned())).ok().filter(|_| !may_have_header)
-}
-
-/// Whether this is an mdBook without chapters. It names no version, but is no book of version 1.
-pub(crate) fn is_ordinary_book(folder: &Path, settings: &Settings, limit: &Limit) -> bool {
-    if settings.defaults.contains_key("language")
-        || folder.join("verified").exists()
-        || !folder.join("book.toml").exists()
-    {
-        return false;
-    }
-
-    // Only the toolkit runs version 1, so for it a book must show that it has pages.
-    let mut is_ordinary = surroundings::get().toolkit.is_none();
-    let read = |path: &str| limit.read_text(&folder.join(&settings.src).join(path));
-    for page in linked(&read("SUMMARY.md").unwrap_or_default()) {
-        let text = source::load(&page, &read).map(|source| source.text()).unwrap_or_default();
-        let names_version = text.lines().next().is_some_and(|line| line.contains("language"));
-        match Sort::of(&text) {
-            Sort::Chapter => return false,
-            Sort::Either if names_version => return false,
-            Sort::Page => is_ordinary = true,
-            Sort::Either | Sort::Ordinary => {}
-        }
-    }
-    is_ordinary
-}
-
-/// Returns the name under which the output of a page is recorded. Normally the name comes from the
-/// page's path below `src`: `a/intro.md` gives `a-intro`.
-///
-/// If the page starts with an `{{#include}}` of `examples/NAME/README.md`, the name is `NAME`. The
-/// page and the example then share one recording.
-///
-/// `first` is the path of the file that holds the page's first line.
-fn name_of(page: &str, first: &str) -> String {
-    examples::of_readme(first)
-        .map_or_else(|| page.strip_suffix(".md").unwrap_or(page).replace('/', "-"), str::to_owned)
+    Ok(Chapter { header: chapter.header.clone(), is_recorded: chapter.is_recorded, ..new })
 }
 
 /// Returns the paths of the pages listed in `SUMMARY.md`, in order.
-fn linked(summary: &str) -> Vec<String> {
+pub(crate) fn linked(summary: &str) -> Vec<String> {
     let mut pages = Vec::new();
     for link in source::links(summary) {
         let path = link.strip_prefix("./").unwrap_or(&link).to_owned();
@@ -291,14 +226,6 @@ mod tests {
     use super::*;
     use crate::project::checked;
     use lab::paths;
-
-    #[test]
-    fn page_that_starts_with_an_example_has_its_name() {
-        assert_eq!(name_of("examples/a.md", "examples/etcd1/README.md"), "etcd1");
-        assert_eq!(name_of("a.md", "xtask/tests/examples/meta/README.md"), "meta");
-        assert_eq!(name_of("backup.md", "book/src/backup.md"), "backup");
-        assert_eq!(name_of("a/intro.md", "guide/src/a/intro.md"), "a-intro");
-    }
 
     #[test]
     fn a_readme_is_the_index_of_its_folder() {
@@ -333,15 +260,11 @@ mod tests {
         let empty = Project::at(&folder).expect_err("refused").to_string();
         assert!(empty.contains("docs has no src/SUMMARY.md; "), "{empty}");
         fs::write(folder.join("src/SUMMARY.md"), "- [A](a.md)\n").expect("written");
-        fs::write(folder.join("src/a.md"), "# A\n\n{{#include ../../b.md}}\n").expect("written");
-        fs::write(parent.path().join("b.md"), "words\n").expect("written");
+        fs::write(folder.join("src/a.md"), "# A\n").expect("written");
         let project = Project::at(&folder).expect("a book");
         let pages = all(&project).expect("read");
         assert_eq!((pages.len(), pages[0].path.as_str()), (1, "a.md"));
-        assert_eq!(&*pages[0].chapter.source.at(0).file, "docs/src/a.md");
-        assert_eq!(&*pages[0].chapter.source.at(2).file, "b.md");
-        assert_eq!(records::path(&project, "a"), "docs/verified/a.json");
-        assert!(!project.is_own() && records::rules(&project, Language::One).is_ok());
+        assert_eq!(records::path(&project, "a"), "verified/a.json");
         assert!(Project::at(&paths::root().join("book")).is_ok_and(|own| own.is_own()));
         assert_ne!(project.work(), Project::own().unwrap().work());
     }
@@ -359,8 +282,8 @@ mod tests {
 
     #[test]
     fn chapter_runs_again_after_a_dependency_changes() {
-        let page = "<!-- quorate: nodes = 1 -->\n```text {file=x}\n```\n";
-        let (_parent, project) = book("", page);
+        let page = "<!-- quorate: voters = 1 -->\n<!-- quorate: file=../../x to=/x hide -->\n";
+        let (_parent, project) = book("root = '..'", page);
         let state = |image: &str, toolkit: &str| {
             let chapter = &all(&project).unwrap()[0].chapter;
             (checked::inputs(&project, chapter), checked::key(&project, chapter, image, toolkit))
@@ -368,18 +291,18 @@ mod tests {
         assert_ne!(state("a", "a"), state("b", "a"));
         assert_eq!(state("a", "a"), state("a", "b"), "none of its blocks runs the toolkit");
 
-        let host = format!("{page}```console {{host id=a}}\n$ cargo xtask cluster deploy y\n```\n");
+        let host = format!("{page}<!-- quorate: setup host\ncargo xtask cluster deploy y\n-->\n");
         for path in ["x", "book/redactions.toml", "book/src/a.md", "y"] {
             let before = state("a", "a");
-            project.write(path, &host).unwrap();
+            project.write(path, if path.ends_with(".toml") { "# a" } else { &host }).unwrap();
             assert_ne!(state("a", "a"), before, "{path}");
         }
         assert_ne!(state("a", "a"), state("a", "b"));
     }
 
     #[test]
-    fn version_1_has_the_same_guards() {
-        let page = "<!-- quorate: nodes = 1 -->\n```text {file=secret}\n```\n";
+    fn chapter_for_the_agent_has_the_same_guards() {
+        let page = "<!-- quorate: voters = 1 -->\n<!-- quorate: file=../../../secret hide -->\n";
         let (parent, project) = book("root = '../..'", page);
         fs::write(parent.path().join("secret"), "").unwrap();
         assert!(all(&project).unwrap_err().to_string().contains("secret leads out of"));
@@ -391,15 +314,35 @@ mod tests {
 
     #[test]
     fn page_without_a_header_is_strict_only_in_the_own_book() {
-        let (_parent, project) = book("language = 2", "```js {1,3}\n```\n```console\n$ ls\n```\n");
+        let (_parent, project) = book("", "```js {1,3}\n```\n```console\n$ ls\n```\n");
         assert!(all(&project).unwrap()[0].chapter.blocks.is_empty());
         let problems = all(&Project { is_own: true, ..project }).unwrap_err().to_string();
-        assert!(problems.contains("a.md:3: a console block needs"), "{problems}");
+        assert!(problems.contains("a.md:3: the page has no header"), "{problems}");
+    }
+
+    #[test]
+    fn page_means_the_same_in_a_book_and_outside() {
+        let page = "<!-- quorate: nodes = 1 -->\n```sh\na\n```\n```console\n$ b\npid 7\n```\n";
+        let (parent, book) = book("", page);
+        // Outside a repository, a named page reads nothing above its directory.
+        std::fs::create_dir_all(parent.path().join(".git")).unwrap();
+        let rule = "[[rule]]\nname = 'p'\nregex = 'pid (7)'\nstem = 'PID'\nscope = 'a'\n";
+        book.write("redactions.toml", rule).unwrap();
+        let path = book.sources().join("a.md");
+        let file = PageFile { path: path.display().to_string(), is_named: true };
+        let named = Project::of_pages(&[path], vec![file]).unwrap();
+
+        let steps = |project: &Project| {
+            let blocks = all(project).unwrap().remove(0).chapter.blocks;
+            Vec::from_iter(blocks.iter().flat_map(|block| block.console().unwrap().steps.clone()))
+        };
+        assert_eq!(steps(&book), steps(&named));
+        assert_eq!(steps(&book)[1].expected, ["pid [PID]"]);
     }
 
     #[test]
     fn chapter_that_the_summary_lacks_is_reported() {
-        let (_parent, project) = book("language = 2", "{{#include b.md}}\n");
+        let (_parent, project) = book("", "{{#include b.md}}\n");
         let check = |name: &str| {
             project.write(name, "<!-- quorate: nodes = 1 -->\n").unwrap();
             let problems = unlisted(&project, &all(&project).unwrap()).unwrap();

@@ -30,16 +30,20 @@ pub fn names(project: &Project) -> anyhow::Result<Vec<String>> {
 /// Loads the steps of an example: the book's page of the same name, or else the README in its
 /// folder.
 pub fn load(project: &Project, name: &str) -> anyhow::Result<Page> {
-    let (file, path) = if teaches(project, name) {
-        let page = format!("{name}.md");
-        (project.page_path(&page), page)
-    } else {
-        let [for_readers, for_tests] = FOLDERS.map(|folder| format!("{folder}/{name}/README.md"));
-        let readme = if project.root.join(&for_tests).is_file() { for_tests } else { for_readers };
-        (readme.clone(), readme)
-    };
+    let (file, path) = locate(project, name);
     let chapter = documents::load(project, &file, &path).map_err(problem::error)?;
     Ok(Page { path, chapter })
+}
+
+/// The file with the steps of an example, and its [`Page::path`].
+pub(crate) fn locate(project: &Project, name: &str) -> (String, String) {
+    if teaches(project, name) {
+        let page = format!("{name}.md");
+        return (project.page_path(&page), page);
+    }
+    let [for_readers, for_tests] = FOLDERS.map(|folder| format!("{folder}/{name}/README.md"));
+    let readme = if project.root.join(&for_tests).is_file() { for_tests } else { for_readers };
+    (readme.clone(), readme)
 }
 
 /// The name of the example whose README has this path.

@@ -45,6 +45,15 @@ pub(crate) fn ignored(project: &Project, directory: &Path) -> BTreeSet<PathBuf> 
         .collect()
 }
 
+/// Whether git ignores a file, so that it would neither show nor undo a change.
+pub(crate) fn is_ignored(file: &Path) -> bool {
+    let (Some(directory), Some(name)) = (file.parent(), file.file_name()) else { return false };
+    let mut git = command();
+    git.args(["--no-literal-pathspecs", "check-ignore", "--quiet", "--"])
+        .arg(Path::new(".").join(name));
+    git.current_dir(directory).output().is_ok_and(|output| output.status.success())
+}
+
 /// Whether git reports changes below a path. `None` if git cannot tell, for example outside a
 /// checkout.
 pub(crate) fn changed(project: &Project, path: &str) -> Option<bool> {
@@ -75,6 +84,16 @@ mod tests {
     use super::*;
 
     #[test]
+    fn file_below_an_ignored_directory_is_ignored() {
+        let parent = tempfile::tempdir().unwrap();
+        let script = "git init -q; echo venv/ >.gitignore; mkdir -p venv/lib docs";
+        let made = Command::new("sh").args(["-ec", script]).current_dir(&parent).status();
+        assert!(made.unwrap().success());
+        assert!(is_ignored(&parent.path().join("venv/lib/new.md")));
+        assert!(!is_ignored(&parent.path().join("docs/new.md")));
+    }
+
+    #[test]
     fn outside_of_a_checkout_nothing_is_uncommitted() {
         let parent = tempfile::tempdir().expect("a folder");
         let source = parent.path().join("guide/src");
@@ -89,8 +108,8 @@ mod tests {
         };
         git(&["init", "--quiet"]);
         assert_eq!(changed(&project, "examples"), Some(false));
-        fs::create_dir(parent.path().join("examples")).expect("a folder");
-        fs::write(parent.path().join("examples/new"), "").expect("a file");
+        fs::create_dir(parent.path().join("guide/examples")).expect("a folder");
+        fs::write(parent.path().join("guide/examples/new"), "").expect("a file");
         assert_eq!(changed(&project, "examples"), Some(true));
     }
 
@@ -98,7 +117,6 @@ mod tests {
     fn settings_of_an_embedded_repository_are_ignored() {
         let parent = tempfile::tempdir().unwrap();
         let script = r"git init -q; git init -q --bare book; cd book; mkdir src; : >src/SUMMARY.md
-            printf '[preprocessor.quorate]\nlanguage = 2\n' >book.toml
             printf '[core]\nrepositoryformatversion = 0\nworktree = .\n' >config
             echo fsmonitor = touch $PWD/ran >>config";
         let made = Command::new("sh").args(["-ec", script]).current_dir(&parent).status();

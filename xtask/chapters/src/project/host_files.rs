@@ -109,7 +109,7 @@ mod tests {
     fn host(commands: &[&str]) -> Chapter {
         let commands: String =
             commands.iter().map(|one| format!("$ cargo xtask {one}\n")).collect();
-        chapter(&format!("```console {{host id=a}}\n{commands}```\n")).expect("a chapter")
+        chapter(&format!("@run host id=a\n```console\n{commands}```\n")).expect("a chapter")
     }
 
     #[test]

@@ -5,7 +5,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::Project;
-use crate::document::dialect::PathStart;
 use crate::document::{self, Action, Block, Chapter, Problem, problem};
 use crate::record::{self, FileRecord, Files};
 
@@ -17,28 +16,27 @@ pub(crate) fn file_blocks(chapter: &Chapter) -> impl Iterator<Item = (&Block, &S
     })
 }
 
-/// The file that a chapter means by `path`.
+/// The file that a header means by `path`.
 pub(crate) fn locate(project: &Project, chapter: &Chapter, path: &str) -> PathBuf {
-    match chapter.header.dialect.paths {
-        PathStart::Page => project.root.join(&*chapter.source.at(0).file).with_file_name(path),
-        PathStart::Book if project.settings.root.is_none() => project.folder().join(path),
-        PathStart::Book | PathStart::Project => project.root.join(path),
-    }
+    project.root.join(&*chapter.source.at(0).file).with_file_name(path)
 }
 
-/// Reads the file that a chapter means by `path`.
+/// Reads the file of a block.
+pub(crate) fn read_shown(project: &Project, path: &str) -> io::Result<Vec<u8>> {
+    project.limit.read(&project.root.join(path))
+}
+
+/// Reads the file that a header means by `path`.
 pub(crate) fn read(project: &Project, chapter: &Chapter, path: &str) -> io::Result<Vec<u8>> {
     project.limit.read(&locate(project, chapter, path))
 }
 
 /// The current texts of all files that a chapter shows or uploads. Missing files are skipped.
 pub(crate) fn files(project: &Project, chapter: &Chapter) -> Files {
-    let is_shown = |path: &String| {
-        !chapter.header.dialect.shows_real_values
-            || file_blocks(chapter).any(|(block, other)| other == path && !block.hide)
-    };
+    let is_shown =
+        |path: &String| file_blocks(chapter).any(|(block, other)| other == path && !block.hide);
     let file = |(_, path): (&Block, &String)| {
-        let bytes = read(project, chapter, path).ok()?;
+        let bytes = read_shown(project, path).ok()?;
         Some((path.clone(), FileRecord::of_bytes(&bytes, is_shown(path))))
     };
     file_blocks(chapter).filter_map(file).collect()
@@ -69,7 +67,7 @@ pub(crate) fn check(project: &Project, chapter: &Chapter) -> Vec<Problem> {
     }
     let mut binary = Vec::new();
     for (block, path) in file_blocks(chapter) {
-        let file = locate(project, chapter, path);
+        let file = project.root.join(path);
         check(&block.at, path, &file);
         if !block.hide && project.limit.read(&file).is_ok_and(|bytes| !record::is_text(&bytes)) {
             let text = format!("{path} is not text in UTF-8; to copy it unseen, add `hide`");

@@ -22,15 +22,14 @@ pub use self::documents::Page;
 use self::limit::Limit;
 use self::page_files::PageFile;
 use crate::document::settings::{self, Settings};
-use crate::document::{self, Chapter, Language, problem, source};
+use crate::document::{self, Chapter, problem, source};
 use lab::paths::{self, Exit};
 use lab::surroundings::{self, Hint};
 
 /// The locations of a book's sources and generated files.
 #[derive(Debug)]
 pub struct Project {
-    /// The paths in messages are relative to this directory. So are those in chapters, except in a
-    /// chapter of version 2 in a book of version 1.
+    /// The paths in messages are relative to this directory.
     root: PathBuf,
     /// The book's directory, relative to `root`. It is empty or ends with a slash.
     folder: String,
@@ -58,8 +57,8 @@ pub struct Project {
 /// The flags that go before the header of a chapter or a page.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct Overrides {
-    /// Treat each finding as a failure instead of a warning. A finding is a hidden problem, such as
-    /// a command that fails before a pipe, or a server that has stopped
+    /// Fail at a finding even if the header has `strict = false`. A finding is a hidden problem,
+    /// such as a command that fails before a pipe, or a server that has stopped
     #[arg(long, global = true)]
     strict: bool,
     /// Replace a placeholder in the commands with this text; may be given several times
@@ -104,6 +103,11 @@ impl Project {
 
     /// Opens the book in `folder`, which must contain `src/SUMMARY.md`.
     pub fn at(folder: &Path) -> anyhow::Result<Project> {
+        Project::with_settings(folder, None)
+    }
+
+    /// Like [`Project::at`]. `settings` stands for the text of `book.toml`.
+    pub(crate) fn with_settings(folder: &Path, settings: Option<&str>) -> anyhow::Result<Project> {
         let absent = |what: &str| {
             let text = format!(
                 "{} {what}; a book is a folder with src/SUMMARY.md and the chapters it names",
@@ -122,20 +126,14 @@ impl Project {
             Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
             read => read.with_context(|| format!("cannot read {}", file.display()))?,
         };
-        let mut settings =
-            settings::parse(&text, &file.to_string_lossy()).map_err(problem::error)?;
+        let settings = settings::parse(settings.unwrap_or(&text), &file.to_string_lossy())
+            .map_err(problem::error)?;
         if !full.join(&settings.src).join("SUMMARY.md").is_file() {
             return Err(absent(&format!("has no {}/SUMMARY.md", settings.src)));
         }
-        if documents::is_ordinary_book(&full, &settings, &limit) {
-            settings.language = Language::Two;
-            settings.has_marks = true;
-            settings.defaults.insert("language".to_owned(), 2.into());
-        }
-        let root = match (&settings.root, settings.language) {
-            (Some(root), _) => fs::canonicalize(full.join(root)).unwrap_or_default(),
-            (None, Language::Two) => full.clone(),
-            (None, Language::One) => parent.to_owned(),
+        let root = match &settings.root {
+            Some(root) => fs::canonicalize(full.join(root)).unwrap_or_default(),
+            None => full.clone(),
         };
         let inner = full.strip_prefix(&root).ok().filter(|_| root.is_absolute());
         let inner = inner.ok_or_else(|| absent("is not below the `root` of its book.toml"))?;
@@ -190,7 +188,7 @@ impl Project {
         })
     }
 
-    /// False for pages, which have no records, no rules and no cache.
+    /// False for pages that the command line names, which have no records and no cache.
     pub fn is_book(&self) -> bool {
         self.loose.is_none()
     }
@@ -233,7 +231,7 @@ impl Project {
         text.replace(&format!("{} ", Hint::Book), &format!("{} --book {folder} ", Hint::Book))
     }
 
-    /// The base folder for relative paths in chapters.
+    /// The base folder for the paths in messages.
     pub fn root(&self) -> &Path {
         &self.root
     }
@@ -272,12 +270,6 @@ impl Project {
     /// The directory that the book's files may not leave.
     pub fn limit(&self) -> &Limit {
         &self.limit
-    }
-
-    /// Whether a build may run the programs that `book.toml` names. The toolkit has always done so
-    /// for a book of version 1.
-    pub fn allows_plugins(&self) -> bool {
-        surroundings::get().toolkit.is_some() && self.settings.language == Language::One
     }
 
     /// Reads a text file. `path` is relative to [`Self::root`].

@@ -5,7 +5,8 @@ use std::{fs, io};
 use anyhow::Context as _;
 
 use super::{Page, Project, examples};
-use crate::document::{Chapter, Language, Rules};
+use crate::document::marks::shared::RULES_FILE;
+use crate::document::{Chapter, Rules};
 use crate::record::{self, ChapterRecord};
 use lab::paths::Exit;
 
@@ -27,9 +28,9 @@ pub(crate) fn read(project: &Project, chapter: &str) -> anyhow::Result<ChapterRe
     }
 }
 
-/// Like [`read`], but a page has no recorded output.
+/// Like [`read`], but empty for a chapter that is not recorded.
 pub(crate) fn read_for(project: &Project, chapter: &Chapter) -> anyhow::Result<ChapterRecord> {
-    if !chapter.header.dialect.is_recorded {
+    if !chapter.is_recorded {
         return Ok(ChapterRecord::default());
     }
     read(project, &chapter.name)
@@ -56,18 +57,17 @@ pub(crate) fn orphans(project: &Project, pages: &[Page]) -> anyhow::Result<Vec<S
     Ok(names)
 }
 
-/// The rules that replace values in the output of a chapter of this version.
-pub(crate) fn rules(project: &Project, language: Language) -> anyhow::Result<Rules> {
-    let path = project.inside("redactions.toml");
-    Rules::of_book(rules_text(project)?.as_deref(), language)
+/// The rules beside `book.toml`.
+pub(crate) fn rules(project: &Project) -> anyhow::Result<Rules> {
+    let path = project.inside(RULES_FILE);
+    Rules::parse(&rules_text(project)?.unwrap_or_default())
         .map_err(|why| Exit::error(Exit::FAILED, format!("{path}: {why}")))
 }
 
 /// The text of the book's own rules, if it has any.
 pub(crate) fn rules_text(project: &Project) -> anyhow::Result<Option<String>> {
-    let path = project.inside("redactions.toml");
+    let path = project.inside(RULES_FILE);
     match project.read(&path) {
-        _ if !project.is_book() => Ok(None),
         Ok(text) => Ok(Some(text)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error).with_context(|| format!("cannot read {path}")),

@@ -23,16 +23,11 @@ pub(crate) use self::observed::{
 };
 pub(crate) use self::processes::{NodeClock, Orphan, RunningProcess};
 pub(crate) use self::real::Line;
-use crate::document::{Block, Header, Language, Rules, digest, sum};
+use crate::document::{Block, Header, Rules, digest, sum};
+use lab::surroundings::Hint;
 
-/// The format version of the record for a chapter of this version. Format 2 holds all output, with
-/// placeholders. Format 3 holds only the checked lines, with real values.
-pub(crate) fn schema(language: Language) -> u32 {
-    match language {
-        Language::One => 2,
-        Language::Two => 3,
-    }
-}
+/// The format of a record. `convert` migrates the formats 2 and 3, whose digests cover braces.
+pub(crate) const SCHEMA: u32 = 4;
 
 /// The recorded output of a chapter.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,22 +37,21 @@ pub(crate) struct ChapterRecord {
     pub blocks: Vec<BlockRecord>,
     /// The chapter's name.
     pub chapter: String,
-    /// Digests of all code blocks, in order. This includes hidden blocks, and blocks that are shown
-    /// but not run.
+    /// Digests of all blocks, in order, also of those that have no output.
     pub(crate) fences: Vec<String>,
     /// Every file that the chapter shows or uploads, by path.
     pub files: BTreeMap<String, FileRecord>,
     /// The nodes that the chapter ran on, and their software. Older records do not say.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) nodes: Option<String>,
-    /// The version of the file format; see [`schema`].
+    /// The version of the file format; see [`SCHEMA`].
     pub(crate) schema: u32,
 }
 
 impl ChapterRecord {
     /// The record of one block.
     pub(crate) fn of(&self, block: &Block) -> Option<&BlockRecord> {
-        self.blocks.iter().find(|own| Some(&own.id) == block.id.as_ref())
+        self.blocks.iter().find(|own| Some(&own.id) == block.key.as_ref())
     }
 
     /// Whether the chapter was recorded on other nodes than this header asks for.
@@ -70,9 +64,9 @@ impl ChapterRecord {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct BlockRecord {
-    /// Digest of the block's Markdown text at the time of the recording.
+    /// The block's digest at the time of the recording.
     pub fence: String,
-    /// The block's id.
+    /// See [`Block::key`].
     pub id: String,
     /// Where the block ran.
     pub node: String,
@@ -138,12 +132,12 @@ pub(crate) fn is_text(bytes: &[u8]) -> bool {
 
 impl BlockRecord {
     /// Whether the output has a value that a rule now hides.
-    pub(crate) fn has_secret(&self, chapter: &str, rules: &Rules) -> bool {
+    pub(crate) fn has_secret(&self, rules: &Rules) -> bool {
         self.steps.iter().any(|step| {
             let lines = step.lines.iter().enumerate();
             let mut printed =
                 lines.filter(|(at, line)| !step.labels.contains(at) && *line != "...");
-            printed.any(|(_, line)| rules.hides(line, &[chapter, &self.id]))
+            printed.any(|(_, line)| rules.hides(line))
         })
     }
 
@@ -161,15 +155,14 @@ impl BlockRecord {
 /// Parses a record file. If the file is invalid, the error says why.
 pub(crate) fn parse(text: &str) -> Result<ChapterRecord, String> {
     let record: ChapterRecord = serde_json::from_str(text).map_err(|error| error.to_string())?;
-    if [Language::One, Language::Two].map(schema).contains(&record.schema) {
-        Ok(record)
-    } else {
-        Err(format!(
-            "the record has schema {}, but this tool needs 2 or 3; record the chapter again \
+    match record.schema {
+        SCHEMA => Ok(record),
+        2 | 3 => Err(format!("the record is from before comments; run `{} convert`", Hint::Book)),
+        other => Err(format!(
+            "the record has schema {other}, but this tool needs {SCHEMA}; record the chapter again \
              with {}",
-            record.schema,
-            lab::surroundings::Hint::Accept
-        ))
+            Hint::Accept
+        )),
     }
 }
 

@@ -27,7 +27,6 @@ pub(crate) struct Observed {
     pub(crate) late: Vec<(usize, Finding)>,
     /// The commands that have left a server running.
     pub(crate) daemons: Vec<StepPlace>,
-    /// Empty for a chapter, whose pictures come from its file in `verified/`.
     pub(crate) pictures: Pictures,
     /// The output of the servers, by the name of a log file.
     pub(crate) logs: BTreeMap<String, Vec<String>>,
@@ -40,7 +39,7 @@ pub(crate) struct Observed {
 pub(crate) struct Seen {
     /// The results of the block's commands, up to the first command that failed.
     pub(crate) steps: Vec<StepRecord>,
-    /// The lines of each step with their real values. Empty in version 1.
+    /// The lines of each step with their real values.
     pub(crate) real: Vec<Vec<Line>>,
     /// The output of a command that did not end.
     pub(crate) unfinished: Vec<String>,

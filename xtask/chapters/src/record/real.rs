@@ -1,5 +1,5 @@
-//! Reduces the output of a command of version 2 to what its page shows: the lines that the chapter
-//! checks, with their real values, and `...` for the others.
+//! Reduces the output of a command to what its page shows: the lines that the chapter checks,
+//! with their real values, and `...` for the others.
 
 use std::ops::Range;
 

@@ -1,16 +1,14 @@
-//! Turns a chapter and its recorded output into the page that readers see.
+//! Draws the blocks of a chapter from its recorded output.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::{ansi, checked, escape, lines, picture, player, tables, timeline, topology};
-use crate::document::{Action, Block, Chapter, Console, Dialect, Mode, Picture, Rules, Shown};
-use crate::judge::{Drift, stale};
+use crate::document::{Action, Block, Console, Mode, Picture, Place, Role, Shown};
 use crate::project::provenance::Stamp;
 use crate::record::check::CheckRecord;
 use crate::record::real::{self, VARIES};
-use crate::record::{BlockRecord, ChapterRecord, Files, StepRecord};
-use lab::project::CHAPTER_HEADER;
+use crate::record::{ChapterRecord, Files, StepRecord};
 use lab::{Event, EventKind, Power};
 
 /// The `provenance` block shows this notice if `check` has not checked the current version of
@@ -18,21 +16,17 @@ use lab::{Event, EventKind, Power};
 const NOT_AGAIN: &str = "The outputs come from earlier runs. They were not checked against the \
      commit from which this book was built.\n\n";
 
-/// The data that [`page`] needs to render a chapter, besides the chapter's own text.
+/// What it takes to render a chapter, besides the chapter's own text.
 pub(crate) struct Sources<'a> {
     /// The recorded output of the chapter's commands.
     pub record: &'a ChapterRecord,
     /// The current texts of the files that the chapter shows.
     pub files: &'a Files,
-    /// The redaction rules, used to highlight placeholders.
-    pub rules: &'a Rules,
     /// When and how the whole book was last verified. `None` if the book was never verified. Also
     /// `None` if the commit or the recorded output changed after the verification.
     pub(crate) stamp: Option<&'a Stamp>,
     /// What the last run has shown about each block.
     pub(crate) checked: Option<CheckRecord>,
-    /// Whether blocks may lack a record. The page then says that they have not run yet.
-    pub(crate) is_draft: bool,
     /// The lines of the recordings that the chapter plays again, by ID.
     pub(crate) replayed: BTreeMap<String, Vec<String>>,
 }
@@ -40,78 +34,10 @@ pub(crate) struct Sources<'a> {
 #[cfg(test)]
 impl<'a> Sources<'a> {
     /// The sources of a page that no run has checked.
-    pub(crate) fn of(record: &'a ChapterRecord, files: &'a Files, rules: &'a Rules) -> Sources<'a> {
+    pub(crate) fn of(record: &'a ChapterRecord, files: &'a Files) -> Sources<'a> {
         let replayed = BTreeMap::new();
-        Sources { record, files, rules, stamp: None, checked: None, is_draft: false, replayed }
+        Sources { record, files, stamp: None, checked: None, replayed }
     }
-}
-
-/// Renders a chapter for mdBook: the prose stays Markdown, and the code blocks become HTML. If the
-/// chapter does not match its recorded output, the error lists all differences.
-pub(crate) fn page(chapter: &Chapter, sources: &Sources<'_>) -> Result<String, Vec<Drift>> {
-    let drifts = stale::of_chapter(chapter, sources.record, sources.files);
-    if !drifts.is_empty() && !sources.is_draft {
-        return Err(drifts);
-    }
-    let mut text = String::new();
-    let mut blocks = chapter.blocks.iter().peekable();
-    let mut line = 0;
-    let labels =
-        sources.checked.as_ref().map(|it| checked::labels(chapter, it)).unwrap_or_default();
-    while line < chapter.source.lines.len() {
-        if let Some(block) = blocks.next_if(|block| block.span.0 == line) {
-            line = block.span.1 + 1;
-            if !block.hide {
-                text.push_str(&in_place(block, &html(chapter, block, sources)));
-                continue;
-            }
-            // Hidden blocks share one collapsed section if only blank lines separate them.
-            let mut steps = vec![block];
-            while let Some(next) = blocks.next_if(|next| {
-                let between = &chapter.source.lines[line..next.span.0];
-                let is_sibling = next.frame.prefix == " ".repeat(block.frame.prefix.len());
-                next.hide && is_sibling && between.iter().all(|line| line.trim().is_empty())
-            }) {
-                line = next.span.1 + 1;
-                steps.push(next);
-            }
-            text.push_str(&in_place(block, &hidden(&steps, chapter.header.dialect)));
-            continue;
-        }
-        let source = &chapter.source.lines[line];
-        let mut is_kept = !(line == 0 && source.starts_with(CHAPTER_HEADER));
-        // Only code without braces has its label here, and that has not run.
-        if let Some(label) = labels.get(&line) {
-            let edit = label.before(chapter, line);
-            text.extend(edit.lines.iter().flat_map(|line| [line, "\n"]));
-            is_kept = edit.remove == 0;
-        }
-        if is_kept {
-            text.push_str(source);
-            text.push('\n');
-        }
-        line += 1;
-    }
-    Ok(text)
-}
-
-/// Indents the HTML of a block that is in a list, so that the list goes on after it. The text of a
-/// `<pre>` is put on one line, because indentation would show there.
-fn in_place(block: &Block, html: &str) -> String {
-    if block.frame.prefix.is_empty() {
-        return html.to_owned();
-    }
-    let (mut text, mut is_in_pre) = (block.frame.prefix.clone(), false);
-    for (number, line) in html.lines().enumerate() {
-        text.push_str(&if number == 0 || is_in_pre {
-            line.to_owned()
-        } else {
-            block.frame.indented(line)
-        });
-        is_in_pre = (is_in_pre || line.starts_with("<pre")) && !line.contains("</pre>");
-        text.push_str(if is_in_pre { "&#10;" } else { "\n" });
-    }
-    text
 }
 
 /// Renders a `provenance` block: tables with the details of the book's last full verification.
@@ -154,25 +80,21 @@ fn provenance_html(stamp: Option<&Stamp>) -> String {
     )
 }
 
-pub(crate) fn html(chapter: &Chapter, block: &Block, sources: &Sources<'_>) -> String {
-    let is_own = |record: &&BlockRecord| {
-        Some(&record.id) == block.id.as_ref() && record.fence == block.digest
-    };
-    let record = sources.record.blocks.iter().find(is_own);
+pub(crate) fn html(block: &Block, sources: &Sources<'_>) -> String {
+    let record = sources.record.of(block).filter(|record| record.fence == block.digest);
     let steps = record.map(|record| record.steps.as_slice()).unwrap_or_default();
-    // A page has no recorded output, so its pictures come from its last check.
+    // Without a record, a picture comes from the last check.
     let drawn = sources.checked.as_ref().and_then(|record| record.pictures.get(&block.span.0));
     let lines = steps.first().map(|step| &step.lines).or(drawn).map_or(&[][..], Vec::as_slice);
-    let dialect = chapter.header.dialect;
     match &block.action {
         Action::Console(console) if record.is_none() => {
-            let place = format!("{} · not run yet", escape(&place(block, dialect)));
+            let place = format!("{} · not run yet", escape(&place(block)));
             typed("", &place, console, &commands(prompted(console).lines()))
         }
         action if record.is_none() && drawn.is_none() && action.has_output() => {
             "<div class=\"event\"><p>This picture is not drawn yet.</p></div>\n\n".to_owned()
         }
-        Action::Console(console) => console_html(block, console, steps, dialect, sources),
+        Action::Console(console) => console_html(block, console, steps, sources),
         Action::Event { event, is_reset, .. } => {
             let text = block.frame.body.join("\n");
             let text = if text.trim().is_empty() { sentence(event, *is_reset) } else { text };
@@ -193,23 +115,16 @@ pub(crate) fn html(chapter: &Chapter, block: &Block, sources: &Sources<'_>) -> S
             let lines = sources.replayed.get(of).map(Vec::as_slice).unwrap_or_default();
             player::html(block.id.as_deref(), lines, caption)
         }
-        Action::Made { made, caption } => tables::html(made, &block.label(), lines, caption),
+        Action::Made { made, caption } => tables::html(made, &block.anchor(), lines, caption),
         Action::Provenance => provenance_html(sources.stamp),
-        Action::NotRun(reason) => {
-            let body = &block.frame.body;
-            let text = match block.language.as_str() {
-                "console" => commands(body.iter().map(String::as_str)),
-                _ => escape(&body.join("\n")),
-            };
-            pre("", &format!("not run: {}", escape(reason)), &block.language, &text)
-        }
+        Action::NotRun(_) => String::new(),
     }
 }
 
 fn figure(class: &str, block: &Block, svg: &str, caption: &str) -> String {
     format!(
         "<figure class=\"{class}\" id=\"{}\">{svg}<figcaption>{}</figcaption></figure>\n\n",
-        escape(&block.label().replace(' ', "-")),
+        escape(&block.anchor()),
         escape(caption)
     )
 }
@@ -248,25 +163,24 @@ pub(crate) fn sentence(event: &Event, is_reset: bool) -> String {
 }
 
 /// Names where a block runs.
-pub(crate) fn place(block: &Block, dialect: Dialect) -> String {
-    match block.place {
-        crate::document::block::Place::Host if dialect.shows_real_values => {
-            "your machine".to_owned()
-        }
-        _ => block.place_name(),
-    }
+pub(crate) fn place(block: &Block) -> String {
+    if block.place == Place::Host { "your machine".to_owned() } else { block.place_name() }
+}
+
+/// The commands of a block. A block that only stops a background command has none.
+pub(crate) fn typed_commands(console: &Console) -> impl Iterator<Item = &str> {
+    let typed = console.steps.iter().filter(|step| step.role != Role::Output);
+    typed.map(|step| step.command.as_str()).filter(|command| !command.is_empty())
 }
 
 /// The commands of a block, each with its prompt.
 fn prompted(console: &Console) -> String {
-    // A block that only stops a background command has an empty command.
-    let typed = console.steps.iter().filter(|step| !step.command.is_empty());
-    typed.map(|step| format!("$ {}\n", step.command.replace('\n', "\n> "))).collect()
+    typed_commands(console).map(|text| format!("$ {}\n", text.replace('\n', "\n> "))).collect()
 }
 
 /// Like [`pre`], for a block whose copy button copies the commands of `console`.
 fn typed(id: &str, place: &str, console: &Console, text: &str) -> String {
-    let commands: Vec<&str> = console.steps.iter().map(|step| step.command.as_str()).collect();
+    let commands: Vec<&str> = typed_commands(console).collect();
     let commands = escape(&commands.join("\n")).replace('\n', "&#10;");
     let html = pre(id, place, "console", text);
     if commands.is_empty() {
@@ -296,9 +210,9 @@ pub(crate) fn pre(id: &str, place: &str, language: &str, text: &str) -> String {
 }
 
 /// Renders hidden blocks as a collapsed section.
-fn hidden(blocks: &[&Block], dialect: Dialect) -> String {
+pub(super) fn hidden(blocks: &[&Block]) -> String {
     let steps = if blocks.len() == 1 { "step" } else { "steps" };
-    let bodies: String = blocks.iter().map(|block| setup(block, dialect)).collect();
+    let bodies: String = blocks.iter().map(|block| setup(block)).collect();
     format!(
         "<details class=\"setup\"><summary>{} setup {steps} hidden</summary>\n\n{bodies}\
          </details>\n\n",
@@ -306,8 +220,8 @@ fn hidden(blocks: &[&Block], dialect: Dialect) -> String {
     )
 }
 
-pub(crate) fn setup(block: &Block, dialect: Dialect) -> String {
-    let place = escape(&place(block, dialect));
+pub(crate) fn setup(block: &Block) -> String {
+    let place = escape(&place(block));
     let text = match &block.action {
         Action::Console(console) => {
             return typed("", &place, console, &commands(prompted(console).lines()));
@@ -315,7 +229,6 @@ pub(crate) fn setup(block: &Block, dialect: Dialect) -> String {
         Action::File(shown) => {
             format!("copy {} to {}", shown.path, shown.to.as_deref().unwrap_or_default())
         }
-        Action::Event { words, .. } => words.clone(),
         _ => String::new(),
     };
     pre("", &place, "text", &commands(text.lines()))
@@ -334,10 +247,12 @@ fn console_html(
     block: &Block,
     console: &Console,
     steps: &[StepRecord],
-    dialect: Dialect,
     sources: &Sources<'_>,
 ) -> String {
-    let mut place = place(block, dialect);
+    // The output of a comment `expect` is not for readers.
+    let count = console.steps.iter().filter(|step| step.role != Role::Output).count();
+    let steps = &steps[..count.min(steps.len())];
+    let mut place = place(block);
     match &console.mode {
         Mode::Run => {}
         Mode::Start(_) => place.push_str(" · keeps running"),
@@ -351,15 +266,15 @@ fn console_html(
         place.push_str(&format!(" · exit code {exit}"));
     }
     let mut place = escape(&place);
-    if let Some(known) = sources.checked.as_ref().and_then(|record| record.at(block.span.0)) {
+    if let Some(known) = sources.checked.as_ref().and_then(|record| record.at(block.shown_at?)) {
         place.push_str(&checked::mark_html(known));
     }
-    let text = Vec::from_iter(steps.iter().map(|step| step_html(step, dialect, sources.rules)));
+    let text = Vec::from_iter(steps.iter().map(step_html));
     let text = text.concat();
-    typed(&block.label(), &place, console, text.strip_suffix('\n').unwrap_or(&text))
+    typed(&block.anchor(), &place, console, text.strip_suffix('\n').unwrap_or(&text))
 }
 
-fn step_html(step: &StepRecord, dialect: Dialect, rules: &Rules) -> String {
+fn step_html(step: &StepRecord) -> String {
     let mut html = String::new();
     for (at, line) in step.command.lines().enumerate() {
         let prompt = if at == 0 { '$' } else { '>' };
@@ -376,9 +291,7 @@ fn step_html(step: &StepRecord, dialect: Dialect, rules: &Rules) -> String {
     });
     let varies: Vec<Range<usize>> = varies.collect();
     let inline = |text: &str, offset: usize| {
-        if !dialect.shows_real_values {
-            ansi::html(text, &|text| marked(text, rules))
-        } else if step.labels.iter().any(|line| starts.get(*line) == Some(&offset)) {
+        if step.labels.iter().any(|line| starts.get(*line) == Some(&offset)) {
             format!("<span class=\"label\">{}</span>", underlined(text, offset, &varies))
         } else {
             underlined(text, offset, &varies)
@@ -407,23 +320,6 @@ fn underlined(text: &str, offset: usize, varies: &[Range<usize>]) -> String {
     ansi::html(&marked, &escape).replace(VARIES[0], start).replace(VARIES[1], "</span>")
 }
 
-/// Converts a line to HTML. Each placeholder, such as `[ID1]`, gets a tooltip that explains it.
-fn marked(line: &str, rules: &Rules) -> String {
-    let mut html = String::new();
-    let mut done = 0;
-    for found in rules.placeholder().find_iter(line) {
-        html.push_str(&escape(&line[done..found.start()]));
-        html.push_str(&format!(
-            "<span class=\"redacted\" title=\"differs from run to run; placeholders with the same \
-             number stand for the same value\">{}</span>",
-            found.as_str()
-        ));
-        done = found.end();
-    }
-    html.push_str(&escape(&line[done..]));
-    html
-}
-
 fn file_html(block: &Block, shown: &Shown, files: &Files) -> String {
     let lines = files.get(&shown.path).map(|file| file.lines.as_slice()).unwrap_or_default();
     let (first, last) = shown.lines.unwrap_or((1, lines.len()));
@@ -444,25 +340,4 @@ fn file_html(block: &Block, shown: &Shown, files: &Files) -> String {
         "{text}<details class=\"whole\"><summary>Show the whole file</summary>\n\n{whole}\
          </details>\n\n"
     )
-}
-
-#[cfg(test)]
-mod tests {
-
-    use super::*;
-    use crate::document::tests::chapter;
-
-    #[test]
-    fn block_stays_inside_its_list_item() {
-        for start in ["1. Run:\n\n   ", "1. "] {
-            let text = format!("{start}```sh {{norun reason=x}}\n   a\n\n    b\n   ```\n");
-            let block = &chapter(&text).unwrap().blocks[0];
-            let html = in_place(block, &pre("", "h1", "sh", &block.frame.body.join("\n")));
-            let page = format!("{}{html}2. Done.\n", &start[..start.len() - 3]);
-            let mut shown = String::new();
-            pulldown_cmark::html::push_html(&mut shown, pulldown_cmark::Parser::new(&page));
-            assert_eq!((shown.matches("<ol").count(), shown.matches("<li>").count()), (1, 2));
-            assert!(shown.contains(">a&#10;&#10; b</code>"), "{shown}");
-        }
-    }
 }

@@ -3,13 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use similar::{Algorithm, DiffOp};
-
-use super::chapter::{Sources, html};
 use super::escape;
 use crate::document::marks::comments;
 use crate::document::markup::Part;
-use crate::document::{Action, Chapter, Edit, edit};
+use crate::document::{Chapter, Edit};
 use crate::record::check::{BlockResult, CheckRecord, CheckedBlock};
 use crate::record::software;
 use lab::ui::counted;
@@ -84,7 +81,7 @@ pub(crate) fn summary(chapter: &Chapter, record: &CheckRecord) -> String {
 /// The [`summary`] as a paragraph of HTML.
 pub(super) fn summary_html(chapter: &Chapter, record: &CheckRecord) -> String {
     let mut text = summary(chapter, record);
-    if chapter.header.dialect.is_recorded {
+    if chapter.is_recorded {
         for (result, mark, meaning) in MARKS {
             if record.blocks.iter().any(|block| block.result == result && has_mark(block)) {
                 text.push_str(&format!(" {mark} means that {meaning}."));
@@ -120,7 +117,7 @@ fn result(block: &CheckedBlock) -> String {
         BlockResult::Failed => "failed",
         BlockResult::NotRun => "not run",
     };
-    match block.reason.as_ref().filter(|_| block.is_reason_public) {
+    match block.reason.as_ref().filter(|why| block.is_reason_public && !why.is_empty()) {
         Some(reason) => format!("{words}: {reason}"),
         None => words.to_owned(),
     }
@@ -180,65 +177,13 @@ impl Label {
     }
 }
 
-/// The labels and figures of a page with marks. They go into the text that mdBook passes, so that
-/// the work of its includes and of other preprocessors stays.
-#[derive(Clone, Debug)]
-pub(super) struct PageAdditions {
-    source: Vec<String>,
-    edits: Vec<Edit>,
-    /// Whether the page has a picture or a table, and so needs the style sheet.
-    pub(super) has_figures: bool,
-}
-
-impl PageAdditions {
-    pub(super) fn of(chapter: &Chapter, sources: &Sources<'_>) -> PageAdditions {
-        let own = chapter.own_lines();
-        let mut edits = Vec::new();
-        for block in chapter.blocks.iter().filter(|block| block.span.0 < own) {
-            if matches!(block.action, Action::Picture(_) | Action::Provenance) {
-                // As for a label, the comment lets one line of HTML stand anywhere.
-                let figure = html(chapter, block, sources).replace('\n', "");
-                let line = format!("<!-- checked --><div>{figure}</div>");
-                edits.push(comments::line_before(&chapter.source, block.span.0, &line, false));
-            }
-        }
-        let has_figures = !edits.is_empty();
-
-        if let Some(record) = &sources.checked {
-            let labels = labels(chapter, record);
-            edits.extend(labels.iter().map(|(line, label)| label.before(chapter, *line)));
-        }
-        PageAdditions { source: chapter.source.lines[..own].to_vec(), edits, has_figures }
-    }
-
-    pub(super) fn put_into(&self, text: &str) -> String {
-        let given = Vec::from_iter(text.lines().map(str::to_owned));
-        let changes = similar::capture_diff_slices(Algorithm::Patience, &self.source, &given);
-
-        let mut edits = Vec::new();
-        for edit in &self.edits {
-            let line = edit.at.line - 1;
-            let Some(change) = changes.iter().find(|it| it.old_range().contains(&line)) else {
-                continue;
-            };
-            let mut moved = edit.clone();
-            moved.at.line = change.new_range().start + 1;
-            if matches!(change, DiffOp::Equal { .. }) {
-                moved.at.line += line - change.old_range().start;
-            } else if edit.remove > 0 {
-                continue;
-            }
-            edits.push(moved);
-        }
-        edit::apply(text, &Vec::from_iter(&edits))
-    }
-}
-
 #[cfg(test)]
 mod tests {
 
     use super::*;
     use crate::record::check::Circumstances;
+    use crate::render::chapter::Sources;
+    use crate::render::page::PageEdits;
 
     /// A page in which `|` is a line break, with the record of a check that it has passed.
     fn checked(text: &str) -> (Chapter, CheckRecord) {
@@ -261,9 +206,9 @@ mod tests {
     }
 
     fn built(page: &Chapter, checked: Option<CheckRecord>, given: &str) -> String {
-        let (record, files, rules) = Default::default();
-        let sources = Sources { checked, ..Sources::of(&record, &files, &rules) };
-        PageAdditions::of(page, &sources).put_into(given)
+        let (record, files) = Default::default();
+        let sources = Sources { checked, ..Sources::of(&record, &files) };
+        PageEdits::of(page, &sources).put_into(given)
     }
 
     #[test]
@@ -312,6 +257,21 @@ mod tests {
             let (page, record) = checked(&format!("```sh|a|```||{include}"));
             let start = "Checked on 2027-01-04 on 2 machines with Debian 13, at commit 01234567.";
             assert_eq!(summary(&page, &record), format!("{start} {expected}"));
+        }
+    }
+
+    #[test]
+    fn label_stays_with_its_block_beside_an_included_copy() {
+        let block = "```sh\na\n```";
+        for (text, included, place) in [
+            ("{{#include steps.md}}||```sh|a|```||End", 0, 1),
+            ("```sh|a|```||{{#include steps.md}}", 1, 0),
+        ] {
+            let (page, record) = checked(text);
+            let given = page.source.text().replace("{{#include steps.md}}", block);
+            let labelled = built(&page, Some(record), &given);
+            let above = Vec::from_iter(labelled.split(block).map(|text| text.contains("only ran")));
+            assert!(above[place] && !above[included], "{labelled}");
         }
     }
 

@@ -5,6 +5,7 @@ pub(crate) mod chapter;
 pub(crate) mod checked;
 pub(crate) mod lines;
 pub(crate) mod narration;
+pub(crate) mod page;
 mod picture;
 pub mod plain;
 mod player;
@@ -16,8 +17,8 @@ pub(crate) mod tour;
 
 use std::collections::BTreeMap;
 
-use self::checked::PageAdditions;
-use crate::document::{Action, Block, Chapter, Language, Problem, problem};
+use self::page::PageEdits;
+use crate::document::{Action, Block, Chapter, Problem, problem};
 use crate::judge::{Drift, stale};
 use crate::project::{self, Page, Project, inputs, provenance, records};
 use lab::paths::Exit;
@@ -29,52 +30,35 @@ pub const STYLE: &str = include_str!("style.css");
 /// no longer matches its chapter, unless the pages are only a draft.
 pub(crate) fn render_all(project: &Project, all: &[Page], is_draft: bool) -> anyhow::Result<Texts> {
     let stamp = provenance::current(project);
-    let rules = records::rules(project, Language::One)?;
-    let hiding = records::rules(project, Language::Two)?;
-    let mut texts = Texts::default();
+    let mut texts = Texts { links: repository::Links::of(project), ..Texts::default() };
     let mut problems = Vec::new();
-    // mdBook handles the other pages by itself.
-    let is_ours = |page: &&Page| {
-        page.chapter.header.dialect.is_explicit
-            || page.chapter.source.lines[0].contains(lab::project::CHAPTER_HEADER)
-            || !page.chapter.blocks.is_empty()
-    };
-    for page in all.iter().filter(is_ours) {
+    for page in all {
         let checked = project::checked::record(project, &page.chapter);
         let mut notice = String::new();
         if let Some(record) = &checked {
             notice = checked::summary_html(&page.chapter, record) + "\n\n";
         }
-        if page.chapter.header.dialect.is_recorded {
+        if page.chapter.is_recorded {
             notice.extend(tour::command(project, &page.chapter).as_deref().map(tour_html));
         }
         // A book opens with its own words.
         let is_at_foot = page.path == all[0].path;
         texts.notices.insert(page.path.clone(), Notice { html: notice, is_at_foot });
 
-        let is_recorded = page.chapter.header.dialect.is_recorded;
+        let is_recorded = page.chapter.is_recorded;
         let record = &records::read_for(project, &page.chapter)?;
         let files = &inputs::files(project, &page.chapter);
         // The stamp covers the records, but does not notice that a page has changed.
         let stamp = stamp.as_ref().filter(|_| is_recorded || checked.is_some());
         let replayed = replayed(project, all, &page.chapter)?;
-        let rules = &rules;
-        let sources = chapter::Sources { record, files, rules, stamp, checked, is_draft, replayed };
-        if !is_recorded {
-            texts.additions.insert(page.path.clone(), PageAdditions::of(&page.chapter, &sources));
-            continue;
-        }
-
-        let secrets = stale::secrets(&page.chapter, record, &hiding);
-        problems.extend(secrets.iter().map(|drift| report(project, drift)));
-        match chapter::page(&page.chapter, &sources) {
-            Ok(text) => {
-                texts.whole.insert(page.path.clone(), with_styles(&text));
-            }
-            Err(drifts) => problems.extend(drifts.iter().map(|drift| report(project, drift))),
+        let sources = chapter::Sources { record, files, stamp, checked, replayed };
+        texts.edits.insert(page.path.clone(), PageEdits::of(&page.chapter, &sources));
+        if is_recorded {
+            let mut drifts = stale::secrets(&page.chapter, record);
+            drifts.extend(stale::of_chapter(&page.chapter, record, files));
+            problems.extend(drifts.iter().map(|drift| report(project, drift)));
         }
     }
-    repository::link(project, all, &mut texts.whole);
     for orphan in records::orphans(project, all)? {
         let path = records::path(project, &orphan);
         problems.push(format!("{path} belongs to no chapter; remove it\n"));
@@ -150,10 +134,8 @@ pub(crate) fn escape(text: &str) -> String {
 /// What the pages of a book get, each by its path below `src`.
 #[derive(Debug, Default)]
 pub struct Texts {
-    /// The text of each chapter.
-    whole: BTreeMap<String, String>,
-    /// What each page with marks gets. Its text otherwise stays.
-    additions: BTreeMap<String, PageAdditions>,
+    edits: BTreeMap<String, PageEdits>,
+    links: Option<repository::Links>,
     notices: BTreeMap<String, Notice>,
 }
 
@@ -169,11 +151,14 @@ impl Texts {
     /// The text to build the page at `path` from. `given` is the text that mdBook has for it.
     pub fn of(&self, path: &str, given: &str) -> String {
         let path = path.trim_start_matches("./");
-        let mut text = match self.additions.get(path) {
-            Some(additions) if additions.has_figures => with_styles(&additions.put_into(given)),
-            Some(additions) => additions.put_into(given),
-            None => self.whole.get(path).map_or(given, String::as_str).to_owned(),
+        let mut text = match self.edits.get(path) {
+            Some(edits) if edits.needs_styles => with_styles(&edits.put_into(given)),
+            Some(edits) => edits.put_into(given),
+            None => given.to_owned(),
         };
+        if let Some(links) = &self.links {
+            text = links.put_into(&text);
+        }
 
         if let Some(notice) = self.notices.get(path).filter(|notice| !notice.html.is_empty()) {
             let at = if notice.is_at_foot { text.len() } else { after_title(&text).unwrap_or(0) };
@@ -217,6 +202,7 @@ mod tests {
     use super::*;
     use crate::commands::build::{self, links};
     use crate::project::documents;
+    use crate::record::{self, ChapterRecord};
     use crate::render::repository::MANUAL;
 
     /// Converts a page's Markdown to minimal HTML, with the same links and heading anchors that
@@ -267,12 +253,14 @@ mod tests {
         let source = parent.path().join("my guide/src");
         std::fs::create_dir_all(&source).expect("a folder");
         std::fs::write(source.join("SUMMARY.md"), "- [A](a.md)\n").expect("a file");
-        let text = "<!-- quorate: nodes = 1 -->\n# A\n\n```console {node=h1 id=a}\n$ ls\n```\n";
+        let text = "<!-- quorate: nodes = 1 -->\n# A\n\n```console\n$ ls\n```\n";
         std::fs::write(source.join("a.md"), text).expect("a file");
         let project = Project::at(&parent.path().join("my guide")).expect("a book");
+        let record = ChapterRecord { schema: record::SCHEMA, ..ChapterRecord::default() };
+        project.write("verified/a.json", &record::print(&record)).expect("a file");
         let stale = build::texts(&project, false).expect_err("no record").to_string();
         let folder = std::fs::canonicalize(parent.path()).expect("a folder").join("my guide");
-        let command = format!("cargo xtask book --book '{}' accept --block a", folder.display());
+        let command = format!("cargo xtask book --book '{}' accept --chapter a", folder.display());
         assert!(stale.contains(&command), "{stale}");
     }
 

@@ -47,7 +47,7 @@ pub(crate) fn prose_after(chapter: &Chapter) -> Vec<Passage> {
 
 fn parts_before(chapter: &Chapter, end: usize) -> Vec<Option<Passage>> {
     let previous = chapter.blocks.iter().rfind(|block| is_told(block) && block.span.1 < end);
-    let start = previous.map_or(0, |block| block.span.1 + 1);
+    let start = previous.map_or(0, |block| block.extent.1 + 1);
     parts(&markdown(chapter, start..end))
 }
 
@@ -58,10 +58,11 @@ fn is_heading(part: &Option<Passage>) -> bool {
 /// These lines of a chapter. A hidden block leaves no trace, and another one leaves a rule.
 fn markdown(chapter: &Chapter, lines: Range<usize>) -> String {
     let mut text = String::new();
-    for at in lines {
-        let block = chapter.blocks.iter().find(|block| (block.span.0..=block.span.1).contains(&at));
+    for at in lines.clone() {
+        let block = chapter.blocks.iter().find(|it| (it.extent.0..=it.extent.1).contains(&at));
         match block {
-            Some(block) if block.hide => {}
+            // The mark of the next block that is told ends the text.
+            Some(block) if block.hide || block.extent.1 >= lines.end => {}
             Some(_) => text.push_str("\n***\n"),
             None => text.push_str(&chapter.source.lines[at]),
         }
@@ -212,7 +213,7 @@ mod tests {
     use crate::document::tests::chapter;
     use crate::record::StepRecord;
 
-    const BLOCK: &str = "```console {node=h1 id=a}\n$ one\nwanted\n$ two\n```\n";
+    const BLOCK: &str = "@run id=a\n```console\n$ one\nwanted\n$ two\n```\n";
 
     /// The prose that is told between two blocks, of a text in which `~` separates the parts.
     fn told(text: &str) -> Vec<Passage> {
@@ -235,7 +236,7 @@ mod tests {
 
     #[test]
     fn hidden_step_leaves_no_trace() {
-        let told = told("Next:~```console {node=h1 hide}\n$ secret\n```");
+        let told = told("Next:~@run hide\n```console\n$ secret\n```");
         assert_eq!(told, [Paragraph("Next:".into())]);
     }
 

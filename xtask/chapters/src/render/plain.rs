@@ -1,32 +1,24 @@
-//! Keeps a chapter readable as plain Markdown, where nothing expands the words of a block. `accept`
-//! writes listings, tables, pictures and the names of nodes into the source; `check` compares them.
+//! Keeps a recorded chapter readable as plain Markdown. `accept` writes the recorded values,
+//! listings, tables, pictures and the names of nodes into the source, and `check` compares them.
 
 use std::collections::BTreeMap;
 
 use super::chapter::{place, sentence};
 use super::{picture, tables, timeline, topology};
-use crate::document::plain::{ONLY_PLAIN, is_fence};
+use crate::document::marks::{includes, patterns};
+use crate::document::markup::{is_fence, margin};
 use crate::document::{
-    Action, At, Block, Chapter, Clip, Dialect, Edit, Made, Mode, Place, Problem, Shown, edit,
+    Action, At, Block, Chapter, Clip, Edit, Layout, Made, Mode, ONLY_PLAIN, Place, Problem, Shown,
+    edit, source,
 };
-use crate::judge::{Drift, compare};
+use crate::judge::{Drift, accept, compare};
 use crate::project::{Project, documents, examples, inputs, records};
-use crate::record::ChapterRecord;
-use lab::project::CHAPTER_HEADER;
-
-/// How a block appears in plain Markdown.
-enum Form {
-    /// The fence stays, perhaps below a label. A listing gets a body.
-    Fence { label: Option<String>, body: Vec<String> },
-    /// The fence stands in a comment, above these lines.
-    Comment(Vec<String>),
-}
+use crate::record::{self, ChapterRecord};
 
 /// What differs from the plain form of a chapter.
 #[derive(Default)]
 struct Changes {
-    /// Each edit with the lines that it removes.
-    edits: Vec<(Edit, Vec<String>)>,
+    edits: Vec<Edit>,
     /// The text of each picture, by its path.
     pictures: BTreeMap<String, String>,
 }
@@ -34,42 +26,55 @@ struct Changes {
 fn changes(project: &Project, chapter: &Chapter, record: &ChapterRecord) -> Changes {
     let source = &chapter.source;
     let mut changes = Changes::default();
-    let mut wanted: BTreeMap<usize, (At, Vec<String>)> = BTreeMap::new();
-    for block in &chapter.blocks {
-        let (open, close) = block.span;
-        let is_listing = matches!(
-            block.action,
-            Action::File(_) | Action::Made { made: Made::Fields(_) | Made::Commands, .. }
-        );
-        let is_usual = is_listing && !block.hide && !chapter.header.dialect.is_explicit;
-        let is_begun = [open, close].iter().any(|line| source.plain.contains_key(line));
-        if !(project.settings.is_plain || is_usual || is_begun) {
-            continue;
-        }
-        // No line fits between the sign of a list item and its block.
-        let has_room = block.frame.prefix.trim().is_empty();
-        let ends_comment = source.lines[open..close].iter().any(|line| line.contains("-->"));
-        let texts = match form(project, chapter, block, record, &mut changes.pictures) {
-            Form::Fence { label, body } => {
-                [Vec::from_iter(label.filter(|_| has_room).map(|it| it + ONLY_PLAIN)), body, vec![]]
-            }
-            Form::Comment(_) if !has_room || ends_comment => Default::default(),
-            Form::Comment(below) => {
-                [vec![CHAPTER_HEADER.to_owned()], vec![], [vec!["-->".to_owned()], below].concat()]
+    for block in chapter.own_blocks().filter(|block| chapter.is_recorded && !block.hide) {
+        let own = record.of(block).filter(|own| own.fence == block.digest);
+        let steps = own.map_or(&[][..], |own| &own.steps);
+        let lines = steps.first().map_or(&[][..], |step| &step.lines);
+        let mut replace = |first: usize, end: usize, lines: Vec<String>| {
+            if !source.lines[first..end].iter().map(|line| line.trim_end()).eq(&lines) {
+                let at = At { line: first + 1, ..source.at(0) };
+                changes.edits.push(Edit { at, remove: end - first, lines });
             }
         };
-        let end = source.at(close);
-        let after = At { line: end.line + 1, ..end.clone() };
-        let places = [(open, source.at(open)), (close, end), (close + 1, after)];
-        for ((line, at), text) in places.into_iter().zip(texts) {
-            let (_, lines) = wanted.entry(line).or_insert((at, Vec::new()));
-            lines.extend(text.iter().map(|line| block.frame.indented(line.trim_end())));
+        let indented = |line: &str| block.frame.indented(line.trim_end());
+
+        let first = block.extent.0;
+        let has_label = source.lines[first].ends_with(ONLY_PLAIN);
+        // No line fits between the sign of a list item and its block, or the parts of a block.
+        let has_room = margin(&source.lines[first]).0.trim().is_empty()
+            && chapter
+                .blocks
+                .iter()
+                .filter(|it| it.shown_at == block.shown_at)
+                .all(|it| it.shown_at.is_none() || it.span == block.span);
+        if has_room && (project.settings.is_plain || has_label) {
+            let label = label(project, chapter, block, lines, &mut changes.pictures);
+            let label =
+                label.map(|text| format!("{}{text}{ONLY_PLAIN}", margin(&source.lines[first]).0));
+            replace(first, first + usize::from(has_label), Vec::from_iter(label));
         }
-    }
-    for (line, (at, lines)) in wanted {
-        let (at, found) = source.plain.get(&line).cloned().unwrap_or((at, Vec::new()));
-        if !found.iter().map(|line| line.trim_end()).eq(&lines) {
-            changes.edits.push((Edit { at, remove: found.len(), lines }, found));
+
+        let (below, end) = (block.span.1 + 1, block.extent.1 + 1);
+        match &block.action {
+            Action::File(shown)
+                if !shown.is_inline && !includes::includes_file(source, block, shown) =>
+            {
+                let first = if block.shown_at.is_some() { block.span.0 } else { below };
+                replace(first, end, listing(project, chapter, block, shown));
+            }
+            Action::Made { made: Made::Fields(_), .. } => {
+                let row = |line: &String| {
+                    let cells = as_text(line).replacen('\t', "`\t", 1).replace('\t', " | ");
+                    indented(&format!("| `{cells} |"))
+                };
+                let head = ["| field | value | meaning |", "|---|---|---|"].map(indented);
+                replace(below, end, head.into_iter().chain(lines.iter().map(row)).collect());
+            }
+            Action::Made { made: Made::Commands, .. } => {
+                let rows = tables::table(lines, as_text);
+                replace(below, end, rows.iter().map(|row| indented(row)).collect());
+            }
+            _ => changes.edits.extend(real_values(chapter, block, steps)),
         }
     }
     changes
@@ -78,24 +83,51 @@ fn changes(project: &Project, chapter: &Chapter, record: &ChapterRecord) -> Chan
     changes
 }
 
-fn form(
+/// The edits that show the recorded line for each pattern.
+fn real_values(chapter: &Chapter, block: &Block, recorded: &[record::StepRecord]) -> Vec<Edit> {
+    let Some(console) = block.console().filter(|it| it.steps.len() == recorded.len()) else {
+        return Vec::new();
+    };
+    if console.steps.iter().any(|step| step.layout != Layout::Visible) {
+        return Vec::new();
+    }
+
+    let mut steps = Vec::new();
+    for (step, got) in console.steps.iter().zip(recorded) {
+        let mut rows = patterns::rows(chapter, block, step);
+        let varies = |pattern: &str| pattern.contains('[') || pattern.contains("{{re:");
+        if step.expected.iter().any(|line| varies(line)) {
+            let examples =
+                patterns::examples(&step.expected, &got.lines, console.how, &block.rules);
+            for (row, example) in rows.iter_mut().zip(examples) {
+                let example = example.filter(|line| accept::can_show(block, console, line));
+                if let Some(line) = example.filter(|_| varies(&row.pattern)) {
+                    row.shown.clone_from(line);
+                }
+            }
+        }
+        steps.push(rows);
+    }
+    patterns::edits(chapter, block, steps)
+}
+
+/// The line above a block. `lines` are those of its record.
+fn label(
     project: &Project,
     chapter: &Chapter,
     block: &Block,
-    record: &ChapterRecord,
+    lines: &[String],
     pictures: &mut BTreeMap<String, String>,
-) -> Form {
-    let own = record.of(block);
-    let lines = own.and_then(|own| own.steps.first()).map_or(&[][..], |step| &step.lines);
-    let labelled = |label| Form::Fence { label, body: Vec::new() };
+) -> Option<String> {
     let mut draw = |svg: String, caption: &str| {
-        let path = project.inside(&format!("verified/{}.svg", block.label()));
-        let link = "../".repeat(block.at.file.matches('/').count()) + &path;
+        let unnamed = || format!("{}_{}", chapter.name, pictures.len() + 1);
+        let path =
+            project.inside(&format!("verified/{}.svg", block.id.clone().unwrap_or_else(unnamed)));
+        let link = crate::document::marks::relative(&block.at.file, &path);
         pictures.insert(path, svg + "\n");
-        instead(format!("![{}]({link})", as_text(caption)))
+        format!("![{}]({link})", as_text(caption))
     };
-    match &block.action {
-        _ if block.hide => Form::Comment(Vec::new()),
+    Some(match &block.action {
         Action::Console(console) => {
             let manner = match &console.mode {
                 Mode::Run => "",
@@ -105,26 +137,29 @@ fn form(
             };
             let has_choice =
                 chapter.header.nodes > 1 || chapter.blocks.iter().any(|it| it.place == Place::Host);
-            let place = place(block, Dialect::VERSION_2);
-            if block.frame.body.is_empty() {
-                return instead(format!("*On {place}{manner}, the command ends.*"));
+            let end = if block.shown_at.is_some() { ":" } else { ", the command ends." };
+            (has_choice || !manner.is_empty())
+                .then(|| format!("*On {}{manner}{end}*", place(block)))?
+        }
+        Action::NotRun(reason) if reason.is_empty() => return None,
+        Action::NotRun(reason) => format!("*Not run: {}*", as_text(reason)),
+        Action::File(shown) => {
+            // A file among the chapters exists only for the book, so its path means nothing.
+            let is_for_book = shown.is_inline || shown.path.starts_with(&project.page_path(""));
+            let mut parts = Vec::new();
+            if !is_for_book || shown.to.is_none() {
+                parts.push(format!("`{}`", shown.path));
             }
-            labelled((has_choice || !manner.is_empty()).then(|| format!("*On {place}{manner}:*")))
+            parts.extend(shown.to.iter().map(|to| format!("`{to}` on {}", block.place_name())));
+            let part = shown.lines.map(|(first, last)| format!(", lines {first} to {last}"));
+            format!("{}{}:", parts.join(" → "), part.unwrap_or_default())
         }
-        Action::NotRun(reason) => labelled(Some(format!("*Not run: {}*", as_text(reason)))),
-        Action::File(shown) => listing(project, chapter, block, shown),
         Action::Event { event, is_reset, .. } if block.frame.body.is_empty() => {
-            instead(sentence(event, *is_reset))
+            sentence(event, *is_reset)
         }
-        Action::Event { .. } => labelled(None),
-        Action::Made { made: Made::Fields(_), .. } => {
-            let row = |line: &str| {
-                format!("| `{} |", as_text(line).replacen('\t', "`\t", 1).replace('\t', " | "))
-            };
-            let head = ["| field | value | meaning |", "|---|---|---|"].map(str::to_owned);
-            Form::Comment(head.into_iter().chain(lines.iter().map(|line| row(line))).collect())
+        Action::Event { .. } | Action::Made { made: Made::Fields(_) | Made::Commands, .. } => {
+            return None;
         }
-        Action::Made { made: Made::Commands, .. } => Form::Comment(tables::table(lines, as_text)),
         Action::Made { caption, .. } => draw(lines.join("\n"), caption),
         Action::Picture(it) => draw(picture_file(lines, &it.caption), &it.caption),
         Action::Topology { caption } => {
@@ -134,30 +169,31 @@ fn form(
             draw(styled(&timeline::svg(lines, caption), "timeline"), caption)
         }
         Action::Recording(Clip { caption, .. }) | Action::Replay { caption, .. } => {
-            instead(format!("*The built book plays a recording here: {}.*", as_text(caption)))
+            format!("*The built book plays a recording here: {}.*", as_text(caption))
         }
-        Action::Provenance => instead("*Only the built book has this table.*".to_owned()),
-    }
+        Action::Provenance => "*Only the built book has this table.*".to_owned(),
+    })
 }
 
-fn instead(line: String) -> Form {
-    Form::Comment(vec![line + ONLY_PLAIN])
-}
-
-fn listing(project: &Project, chapter: &Chapter, block: &Block, shown: &Shown) -> Form {
-    let bytes = inputs::read(project, chapter, &shown.path).unwrap_or_default();
+/// The lines below the mark of a file: a fence with a copy, or else a link.
+fn listing(project: &Project, chapter: &Chapter, block: &Block, shown: &Shown) -> Vec<String> {
+    let bytes = inputs::read_shown(project, &shown.path).unwrap_or_default();
     let text = String::from_utf8_lossy(&bytes);
     let (first, last) = shown.lines.unwrap_or((1, usize::MAX));
-    let body: Vec<String> = text.lines().take(last).skip(first - 1).map(str::to_owned).collect();
-    let mut label = format!("`{}`", shown.path);
-    label.extend(shown.lines.map(|_| format!(", lines {first} to {last}")));
-    label.extend(shown.to.iter().map(|to| format!(" → {} `{to}`", block.place_name())));
+    let body = Vec::from_iter(text.lines().take(last).skip(first - 1));
+    let indented = |line: &str| block.frame.indented(line.trim_end());
+
     // Such a line would end the block or include a file. A chapter that shows itself has one.
-    let is_syntax = |it: &String| is_fence(it) || it.contains("{{#");
-    if body.is_empty() || body.iter().any(is_syntax) {
-        return instead(format!("See {label}."));
+    let has_syntax = body.iter().any(|line| is_fence(line) || line.contains("{{#"));
+    if has_syntax || *shown.path == *block.at.file {
+        let link = crate::document::marks::relative(&block.at.file, &shown.path);
+        return vec![indented(&format!("See [the file]({link}).{ONLY_PLAIN}"))];
     }
-    Form::Fence { label: Some(label + ":"), body }
+    let (open, close) = match block.shown_at {
+        Some(_) => (chapter.source.lines[block.span.0].trim_end().to_owned(), &*block.frame.mark),
+        None => (indented(&format!("```{}", block.language)), "```"),
+    };
+    [open].into_iter().chain(body.into_iter().chain([close]).map(indented)).collect()
 }
 
 /// Escapes all Markdown but inline code.
@@ -199,21 +235,40 @@ pub(crate) fn drifts(project: &Project, chapter: &Chapter, record: &ChapterRecor
         diff,
         next: compare::accept_chapter(chapter),
     };
-    let edits = edits.into_iter().filter(|(_, found)| !found.is_empty());
-    let edits = edits.map(|(edit, found)| {
+    let edits = edits.into_iter().filter(|edit| edit.remove > 0).map(|edit| {
+        let found = &chapter.source.lines[edit.at.line - 1..][..edit.remove];
         let same = found.iter().zip(&edit.lines).take_while(|(a, b)| a == b).count();
-        drift(At { line: edit.at.line + same, ..edit.at }, compare::unified(&found, &edit.lines))
+        drift(At { line: edit.at.line + same, ..edit.at }, compare::unified(found, &edit.lines))
     });
     let pictures = pictures.into_keys().filter(|path| project.read(path).is_ok());
     edits.chain(pictures.map(|path| drift(At { file: path.into(), line: 1 }, Vec::new()))).collect()
 }
 
 /// The new text of each file that the plain form of a chapter changes.
-pub fn texts(project: &Project, chapter: &Chapter) -> anyhow::Result<BTreeMap<String, String>> {
+pub(crate) fn texts(
+    project: &Project,
+    chapter: &Chapter,
+) -> anyhow::Result<BTreeMap<String, String>> {
     let Changes { edits, pictures } =
         changes(project, chapter, &records::read(project, &chapter.name)?);
-    let edits: Vec<Edit> = edits.into_iter().map(|(edit, _)| edit).collect();
     Ok(edit::texts(&edits, &|path| project.read(path))?.into_iter().chain(pictures).collect())
+}
+
+/// Saves these [`texts`].
+pub(crate) fn write(
+    project: &Project,
+    chapter: &Chapter,
+    texts: &BTreeMap<String, String>,
+) -> anyhow::Result<()> {
+    texts.iter().try_for_each(|(path, text)| project.write(path, text))?;
+    // A chapter may show its own source.
+    let mut record = records::read(project, &chapter.name)?;
+    for (path, file) in inputs::files(project, chapter) {
+        if texts.contains_key(&path) && record.files.insert(path, file).is_some() {
+            project.write(&records::path(project, &chapter.name), &record::print(&record))?;
+        }
+    }
+    Ok(())
 }
 
 /// Reports each page of a book that is not fully in the plain form.
@@ -224,7 +279,7 @@ pub fn missing(project: &Project) -> anyhow::Result<Vec<Problem>> {
         let Changes { edits, pictures } =
             changes(project, chapter, &records::read(project, &chapter.name)?);
         let picture = pictures.into_keys().next().map(|path| At { file: path.into(), line: 1 });
-        if let Some(at) = edits.into_iter().next().map(|(edit, _)| edit.at).or(picture) {
+        if let Some(at) = edits.into_iter().next().map(|edit| edit.at).or(picture) {
             let next = project.hint(&compare::accept_chapter(chapter));
             problems
                 .push(Problem::new(at, format!("the plain Markdown is not up to date; {next}")));
@@ -233,7 +288,7 @@ pub fn missing(project: &Project) -> anyhow::Result<Vec<Problem>> {
     for page in documents::all(project)? {
         let file = project.page_path(&page.path);
         let text = project.read(&file)?;
-        for (_, target) in crate::document::source::directives(&text) {
+        for (_, target) in source::directives(&text) {
             if text.contains(&format!("{target}}}}}"))
                 && target.ends_with(".md")
                 && !text.contains(&format!("]({target})"))

@@ -1,12 +1,11 @@
 //! Connects a built book to its repository, whose address is known only at the time of the build.
 
-use std::collections::BTreeMap;
 use std::process::Command;
 use std::sync::LazyLock;
 
 use regex::{Captures, Regex};
 
-use crate::project::{Page, Project, git};
+use crate::project::{Project, git};
 
 /// A remote on any other server may be private, and its files have addresses of an unknown form.
 const FORGES: [&str; 2] = ["github.com", "gitlab.com"];
@@ -40,17 +39,19 @@ pub fn settings(project: &Project, is_set: impl Fn(&str) -> bool) -> Vec<(&'stat
 
 /// In quorate's own book, points the links to other files at the repository, and those to the
 /// manual at its built pages.
-pub(crate) fn link(project: &Project, pages: &[Page], texts: &mut BTreeMap<String, String>) {
-    if !project.is_own() {
-        return;
+#[derive(Debug)]
+pub(crate) struct Links {
+    address: Option<String>,
+}
+
+impl Links {
+    /// `None` for any other book.
+    pub(crate) fn of(project: &Project) -> Option<Links> {
+        project.is_own().then(|| Links { address: address(project) })
     }
-    let address = address(project);
-    for page in pages {
-        let text = texts.get(&page.path).cloned().unwrap_or_else(|| page.chapter.source.text());
-        let linked = with_built_links(&with_links(&text, address.as_deref()));
-        if linked != text {
-            texts.insert(page.path.clone(), linked);
-        }
+
+    pub(crate) fn put_into(&self, page: &str) -> String {
+        with_built_links(&with_links(page, self.address.as_deref()))
     }
 }
 

@@ -1,6 +1,5 @@
 //! Starts and stops the commands with `bg`.
 
-use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
@@ -8,8 +7,8 @@ use anyhow::{Context as _, bail, ensure};
 use super::commands::Attempt;
 use super::session::{Ended, Progress, Script, Session};
 use super::survival::Background;
-use super::{HOME, Runner, in_time, locked, shells};
-use crate::document::{Block, Console, Lifetime, Match, Step};
+use super::{Runner, locked, shells};
+use crate::document::{Block, Console, Match, Step};
 use crate::judge::accept::hidden;
 use crate::judge::compare::{self, essential};
 use crate::record::Seen;
@@ -20,8 +19,6 @@ const STEADY: Duration = Duration::from_secs(2);
 const LISTENING_TIME: Duration = Duration::from_secs(3);
 /// The terminal of a background command.
 const TERMINAL: (u16, u16) = (80, 24);
-/// The folder in a node for the script, output, PID and exit code of each command of version 1.
-const KEEP: &str = "/tmp/.book";
 
 impl Runner<'_> {
     /// Starts a background command on each node, and waits until it has printed the expected lines.
@@ -34,10 +31,6 @@ impl Runner<'_> {
         seen: &mut Seen,
     ) -> anyhow::Result<()> {
         let [earlier @ .., step] = &console.steps[..] else { bail!("the block has no command") };
-        if self.lifetime() == Lifetime::Command {
-            let lines = self.start_detached(block, console, step, name)?;
-            return self.note(block, console, step, &[Ended::new(Progress::Done(0), lines)], seen);
-        }
         if !earlier.is_empty() {
             self.attempt(block, console, 0..earlier.len(), &mut Attempt::default(), seen)?;
             if compare::has_failed(block, seen) {
@@ -148,8 +141,7 @@ impl Runner<'_> {
             progress = session.wait(if ends_at_silence { silence } else { until });
             while let Some(line) = session.lines.get(compared.len()).filter(|_| !is_right) {
                 compared.push(self.line_as(block, line, false, written.as_ref()).compared());
-                is_right =
-                    !is_new && compare::fits(console, step, essential(console, step, &compared));
+                is_right = !is_new && compare::fits(console, step, essential(step, &compared));
             }
         }
         self.left.memory = memory;
@@ -166,11 +158,6 @@ impl Runner<'_> {
         seen: &mut Seen,
     ) -> anyhow::Result<()> {
         let (step, limit) = (&console.steps[0], self.time_left()?.min(console.timeout));
-        if self.lifetime() == Lifetime::Command {
-            let (code, lines) = self.stop_detached(block, name, signal, limit)?;
-            let ended = Ended::new(Progress::Done(code), lines);
-            return self.note(block, console, step, &[ended], seen);
-        }
         let until = Instant::now() + limit;
         let mut stopped = Vec::new();
         for node in self.nodes(block) {
@@ -202,67 +189,5 @@ impl Runner<'_> {
             all.push(ended);
         }
         self.note(block, console, step, &all, seen)
-    }
-
-    /// Starts a background command of version 1, which has no terminal and writes into a file.
-    fn start_detached(
-        &mut self,
-        block: &Block,
-        console: &Console,
-        step: &Step,
-        name: &str,
-    ) -> anyhow::Result<Vec<String>> {
-        let node = self.nodes(block).first().cloned().unwrap_or_default();
-        let base = format!("{KEEP}/{name}");
-        let limit = lab::STEP_LIMIT;
-        let line = self.command(step, &node)?;
-        let script = format!("{}cd {HOME}\necho $$ >{base}.pid\nexec {}\n", line.before, line.text);
-        self.cluster.upload(&node, &format!("{base}.sh"), script.as_bytes())?;
-        // Write the exit code to a named pipe. Later, a `stop` block reads from that pipe. The read
-        // returns only when the command has ended.
-        let launch = format!(
-            "rm -f {base}.exit {base}.pid; mkfifo {base}.exit && : >{base}.out && \
-             (setsid sh -c 'sh {base}.sh >{base}.out 2>&1; echo $? >{base}.exit' \
-             </dev/null >/dev/null 2>&1 &)"
-        );
-        let output = self.cluster.exec(&node, &launch, limit)?;
-        anyhow::ensure!(output.exit == 0, "cannot start the command: {}", output.lines.join(" "));
-        let until = Instant::now() + console.eventually.unwrap_or(console.timeout);
-        let show = format!("cat {base}.out");
-        loop {
-            let raw = self.cluster.exec(&node, &show, limit)?.lines;
-            let memory = self.left.memory.clone();
-            let lines: Vec<String> = raw.iter().map(|line| self.redact(block, line)).collect();
-            self.left.memory = memory;
-            let fitting = (0..=lines.len()).find(|n| compare::fits(console, step, &lines[..*n]));
-            let late = Instant::now() >= until.min(self.deadline);
-            if let Some(count) = fitting.or(late.then_some(raw.len())) {
-                self.left.shown.insert(name.to_owned(), count);
-                return Ok(raw[..count].to_vec());
-            }
-            thread::sleep(console.every);
-        }
-    }
-
-    /// Ends such a command. Returns the exit code, and the output that has not been shown yet.
-    fn stop_detached(
-        &mut self,
-        block: &Block,
-        name: &str,
-        signal: &str,
-        timeout: Duration,
-    ) -> anyhow::Result<(i64, Vec<String>)> {
-        let node = self.nodes(block).first().cloned().unwrap_or_default();
-        let base = format!("{KEEP}/{name}");
-        let script = format!(
-            "kill -{signal} \"$(cat {base}.pid)\" 2>/dev/null; cat {base}.exit; cat {base}.out"
-        );
-        let output = self.cluster.exec(&node, &script, timeout)?;
-        in_time(&output, timeout)?;
-        let mut lines = output.lines.into_iter();
-        let code = lines.next().and_then(|line| line.parse().ok());
-        let exit = code.ok_or_else(|| anyhow::anyhow!("cannot read the exit code of `{name}`"))?;
-        let shown = self.left.shown.remove(name).unwrap_or_default();
-        Ok((exit, lines.skip(shown).collect()))
     }
 }

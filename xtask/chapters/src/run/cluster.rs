@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use super::addresses::{Addresses, BOOK_SUBNET};
 use super::machines::{self, NodeFiles, StartedMachines};
 use super::own_addresses::OwnAddresses;
-use crate::document::{Chapter, Making, colour, digest};
+use crate::document::{Chapter, Making, digest};
 use crate::project::Project;
 use lab::view::Observation;
 use lab::{Acting, Attachment, Event, Lab, LabSpec, Lease, NodeState, Output, Process, Recorder};
@@ -33,15 +33,6 @@ pub(crate) trait Cluster: Sync {
     fn nodes(&self) -> Vec<String>;
     /// Runs a shell script in a node.
     fn exec(&self, node: &str, script: &str, timeout: Duration) -> anyhow::Result<Output>;
-    /// Runs a shell script in a node, on a terminal whose width and height are given in `size`. The
-    /// returned output keeps its colour codes.
-    fn exec_on_terminal(
-        &self,
-        node: &str,
-        script: &str,
-        size: (u16, u16),
-        timeout: Duration,
-    ) -> anyhow::Result<Output>;
     /// Starts a shell script in a node. Each of `variables` has the form `NAME=value`.
     fn spawn(
         &self,
@@ -200,20 +191,6 @@ impl Cluster for Real {
 
     fn exec(&self, node: &str, script: &str, timeout: Duration) -> anyhow::Result<Output> {
         self.lab.exec(node, script, timeout)
-    }
-
-    fn exec_on_terminal(
-        &self,
-        node: &str,
-        script: &str,
-        size: (u16, u16),
-        timeout: Duration,
-    ) -> anyhow::Result<Output> {
-        let started = Instant::now();
-        let (exit, text) = self.lab.exec_on_terminal(node, script, size, timeout)?;
-        let elapsed = started.elapsed();
-        let timed_out = exit == 137 && elapsed >= timeout;
-        Ok(Output { exit, lines: colour::kept(&text), timed_out, elapsed })
     }
 
     fn spawn(

@@ -1,5 +1,4 @@
-//! Runs the commands of a block, in a chapter of any version or in a page. They differ in how long
-//! a shell lives, which is the subject of [`super::shells`].
+//! Runs the commands of a block, and repeats them while the block waits.
 
 use std::ops::Range;
 use std::thread;
@@ -9,7 +8,7 @@ use anyhow::Context as _;
 
 use super::session::{Ended, Progress};
 use super::{Left, Runner, Shared, captured_values, curl};
-use crate::document::{Block, Console, Finding, Layout, Lifetime, Mode, Role, Step};
+use crate::document::{Block, Console, Finding, Layout, Mode, Role, Step};
 use crate::judge::{compare, http};
 use crate::record::Seen;
 
@@ -129,10 +128,12 @@ impl Runner<'_> {
 
             let has_given_up = self.audience.as_ref().is_some_and(|it| it.has_given_up());
             let next = Instant::now() + console.every;
-            if is_right || self.is_stuck || has_given_up || next > until {
+            if is_right || has_given_up || next > until {
                 seen.has_waited_out = next > end;
                 return result;
             }
+            // After a timeout, the next attempt gets a new shell with the last saved state.
+            self.is_stuck = false;
             self.tell(|audience| audience.repeats());
             // Slow answers mean a busy machine, and more attempts would only delay the nodes.
             let rest = began.elapsed().min(Duration::from_secs(1));
@@ -151,7 +152,6 @@ impl Runner<'_> {
         attempt: &mut Attempt,
         seen: &mut Seen,
     ) -> anyhow::Result<()> {
-        let mut shells = self.open(block, console, steps.clone())?;
         let Attempt { whole, client, http_errors } = attempt;
         whole.resize(self.nodes(block).len(), Ended::new(Progress::Done(0), Vec::new()));
         for number in steps.clone() {
@@ -167,7 +167,7 @@ impl Runner<'_> {
                     }
                     std::mem::take(whole)
                 }
-                Role::Command => self.execute(block, console, step, &mut shells, limit)?,
+                Role::Command => self.execute(block, console, step, limit)?,
                 Role::Dialogue | Role::Typed => {
                     vec![self.converse(block, number, client, limit, seen)?]
                 }
@@ -186,9 +186,6 @@ impl Runner<'_> {
             self.note(block, console, step, &ended, seen)?;
             if compare::has_failed(block, seen) {
                 break;
-            }
-            if self.lifetime() == Lifetime::Command {
-                self.capture(block, console, seen)?;
             }
         }
 

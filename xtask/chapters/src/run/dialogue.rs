@@ -131,7 +131,7 @@ impl Runner<'_> {
         node: &str,
         until: Instant,
     ) -> anyhow::Result<Option<Progress>> {
-        let prompt = console.page.as_ref().and_then(|page| page.prompt.as_ref());
+        let prompt = console.page.prompt.as_ref();
         let is_prompt = |line: &str| {
             // After an error, MariaDB rings the bell before its prompt.
             let line = self.cluster.generalise(line.trim_start_matches('\u{fffd}'));

@@ -55,7 +55,8 @@ impl Runner<'_> {
             false => (self.run.read)(&shown.path)
                 .map_err(|error| anyhow!("cannot read {}: {error}", shown.path))?,
         };
-        if self.chapter.header.dialect.has_marks && !is_inline && !block.hide {
+        // A record keeps its own copy, and `accept` updates the listing from it.
+        if !self.chapter.is_recorded && !is_inline && block.shown_at.is_some() {
             let text = String::from_utf8_lossy(&bytes);
             includes::check_listing(&self.chapter.source, block, shown, &text)?;
         }

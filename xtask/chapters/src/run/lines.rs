@@ -6,12 +6,12 @@ use super::as_written::AsWritten;
 use super::session::{self, Ended, Progress};
 use super::{Runner, addresses};
 use crate::document::redact::Memory;
-use crate::document::{Action, Block, Console, Finding, Lifetime, Rules, Step, colour};
+use crate::document::{Block, Console, Finding, Step, colour};
 use crate::judge::compare;
 use crate::judge::findings::{self, Failure};
 use crate::record::{Line, Seen, StepRecord};
 
-impl<'a> Runner<'a> {
+impl Runner<'_> {
     /// Adds the result of a command on all nodes of the block to `seen`. Fails if the command did
     /// not end on one of them.
     pub(super) fn note(
@@ -23,29 +23,19 @@ impl<'a> Runner<'a> {
         seen: &mut Seen,
     ) -> anyhow::Result<()> {
         let mut record = StepRecord { command: step.command.clone(), ..StepRecord::default() };
-        let mut real = None;
-        if self.lifetime() == Lifetime::Command {
-            // These commands have had no session that could pass their lines on.
-            for (node, one) in self.nodes(block).iter().zip(ended) {
-                self.tell(|audience| one.lines.iter().for_each(|line| audience.line(node, line)));
-            }
-            self.lines_of_version_1(block, console, ended, &mut record);
-        } else {
-            let lines = self.lines(block, console, step, ended, seen)?;
-            record.lines = compared(&lines);
-            real = Some(lines);
-        }
+        let real = self.lines(block, console, step, ended, seen)?;
+        record.lines = compared(&real);
         let exits = ended.iter().map(|it| self.exit_code(it.end, console));
         let exits = exits.collect::<anyhow::Result<Vec<i64>>>();
         let exits = exits.inspect_err(|_| seen.unfinished.clone_from(&record.lines))?;
         let odd = exits.iter().find(|exit| step.exit.is_some_and(|expected| expected != **exit));
         record.exit = odd.or(exits.first()).copied().unwrap_or_default();
-        let may_succeed = console.page.as_ref().is_some_and(|page| page.failure.is_some());
+        let may_succeed = console.page.failure.is_some();
         if step.exit.is_some_and(|exit| exit == 0 || may_succeed) && record.exit == 0 {
             seen.findings.extend(self.inner_failure(block, step, ended, &record.lines));
         }
         seen.steps.push(record);
-        seen.real.extend(real);
+        seen.real.push(real);
         Ok(())
     }
 
@@ -101,7 +91,7 @@ impl<'a> Runner<'a> {
         for (index, one) in ended.iter().enumerate() {
             let written = self.as_written(block, step, nodes.get(index).map_or("", |it| it))?;
             let mut lines = Vec::new();
-            for line in compare::essential(console, step, &one.lines) {
+            for line in compare::essential(step, &one.lines) {
                 self.raw.push(colour::plain(line));
                 lines.push(self.line_as(block, line, console.terminal.is_some(), written.as_ref()));
             }
@@ -114,7 +104,7 @@ impl<'a> Runner<'a> {
         for (node, lines) in nodes.iter().zip(&of_nodes) {
             // A page may put an empty line between two nodes.
             let has_gap = |pair: &[String]| pair[0].is_empty() && pair[1] == format!("{node}:");
-            if console.page.is_some() && step.expected.windows(2).any(has_gap) {
+            if step.expected.windows(2).any(has_gap) {
                 labelled.push(Line::of(Vec::new()));
             }
             labelled.push(Line::label(node));
@@ -129,7 +119,7 @@ impl<'a> Runner<'a> {
             return Ok(labelled);
         }
         if fits(&labelled) {
-            if let Some((node, _)) = other.filter(|_| console.page.is_some()) {
+            if let Some((node, _)) = other {
                 let next = "name the nodes that print it, with `node=` or with labels like `web:`";
                 let text = format!("{node} has not printed this output");
                 seen.findings.push(Finding::new(step.first, text, next));
@@ -138,51 +128,6 @@ impl<'a> Runner<'a> {
         }
         let is_same = of_nodes.windows(2).all(|pair| compared(&pair[0]) == compared(&pair[1]));
         Ok(if other.is_none() || is_same { of_nodes.swap_remove(0) } else { labelled })
-    }
-
-    /// Version 1 keeps all colours, and always names several nodes.
-    fn lines_of_version_1(
-        &mut self,
-        block: &Block,
-        console: &Console,
-        ended: &[Ended],
-        record: &mut StepRecord,
-    ) {
-        let (nodes, mut raw) = (self.nodes(block), Vec::new());
-        for (index, one) in ended.iter().enumerate() {
-            raw.extend((ended.len() > 1).then(|| format!("{}:", nodes[index])));
-            raw.extend_from_slice(&one.lines);
-        }
-        record.lines = raw.iter().map(|line| self.redact(block, line)).collect();
-        if console.terminal.is_some() {
-            record.coloured = std::mem::take(&mut record.lines);
-            record.lines = record.coloured.iter().map(|line| colour::plain(line)).collect();
-        }
-        self.raw = raw;
-    }
-
-    pub(super) fn redact(&mut self, block: &Block, line: &str) -> String {
-        let (line, places) = (self.cluster.generalise(line), self.places(block));
-        let line = self.run.rules.safely_coloured(&line, &places);
-        self.run.rules.line(line.trim_end(), &places, &mut self.left.memory)
-    }
-
-    /// The scopes of the rules for a block.
-    fn places<'b>(&self, block: &'b Block) -> [&'b str; 2]
-    where
-        'a: 'b,
-    {
-        [self.chapter.name.as_str(), block.id.as_deref().unwrap_or_default()]
-    }
-
-    fn rules<'b>(&self, block: &'b Block) -> &'b Rules
-    where
-        'a: 'b,
-    {
-        match &block.action {
-            Action::Console(Console { page: Some(page), .. }) => &page.rules,
-            _ => self.run.rules,
-        }
     }
 
     /// `None` if the expected lines have neither a placeholder nor an address of a node.
@@ -200,7 +145,7 @@ impl<'a> Runner<'a> {
         if values.is_empty() && !addresses::has_any(&self.chapter.header, &text) {
             return Ok(None);
         }
-        Ok(AsWritten::new(&step.expected, &values, &|line| self.rules(block).masked(line)))
+        Ok(AsWritten::new(&step.expected, &values, &|line| block.rules.masked(line)))
     }
 
     pub(super) fn line(&mut self, block: &Block, text: &str, has_colours: bool) -> Line {
@@ -214,21 +159,13 @@ impl<'a> Runner<'a> {
         has_colours: bool,
         written: Option<&AsWritten>,
     ) -> Line {
-        let (places, rules) = (self.places(block), self.rules(block));
-        let text = if has_colours {
-            self.run.rules.safely_coloured(text, &places)
-        } else {
-            colour::plain(text)
-        };
-        let mut text = self.cluster.generalise(&text);
-        if self.lifetime() == Lifetime::Page {
-            text = session::as_interactive(&text);
-        }
+        let rules = &block.rules;
+        let text = if has_colours { rules.safely_coloured(text) } else { colour::plain(text) };
+        let mut text = session::as_interactive(&self.cluster.generalise(&text));
         if let Some(written) = written {
-            text = written
-                .line(text.trim_end(), &|it| rules.line(it, &places, &mut Memory::default()));
+            text = written.line(text.trim_end(), &|it| rules.line(it, &mut Memory::default()));
         }
-        Line::of(rules.pieces(text.trim_end(), &places, &mut self.left.memory))
+        Line::of(rules.pieces(text.trim_end(), &mut self.left.memory))
     }
 }
 

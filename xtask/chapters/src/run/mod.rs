@@ -34,7 +34,7 @@ pub(crate) use self::cluster::{Cluster, Real};
 use self::session::Session;
 use self::single::Audience;
 use crate::document::redact::Memory;
-use crate::document::{Action, Block, Chapter, Place, Rules, values};
+use crate::document::{Action, Block, Chapter, Place, values};
 use crate::judge::{Policy, Stop, compare};
 use crate::project::checked;
 use crate::record::{InstalledPackage, Observed, Seen};
@@ -45,15 +45,12 @@ use lab::view::now_ms;
 const HOME: &str = "/root";
 /// Time limit for an answer of a shell that is open already.
 const ASK: Duration = Duration::from_secs(10);
-/// Redaction replaces parts of the output with placeholders such as `[ID1]`. The placeholders may
-/// make up at most this percentage of a block's redacted output. A block that prints mostly
-/// placeholders proves nothing.
-const MAX_REDACTED_PERCENT: usize = 40;
+
+/// See [`Policy::delayed`].
+const PAUSE: Duration = Duration::from_secs(3);
 
 /// The settings and callbacks for running a chapter.
 pub(crate) struct Run<'a> {
-    /// Redaction rules.
-    pub rules: &'a Rules,
     /// Reads a file of the repository.
     pub(crate) read: &'a dyn Fn(&str) -> io::Result<Vec<u8>>,
     /// Says when a block is repeated, and when the run ends.
@@ -80,7 +77,7 @@ pub(crate) struct Left {
     terminal_exits: BTreeMap<Seat, i64>,
     /// The clients whose sessions a later block continues.
     clients: Vec<dialogue::OpenClient>,
-    /// The background commands of version 2.
+    /// The background commands.
     background: Vec<survival::Background>,
     /// The jobs that commands have started with `&`.
     jobs: Vec<survival::Job>,
@@ -88,8 +85,6 @@ pub(crate) struct Left {
     units: units::Units,
     /// What `append` and `replace` have changed, in their order.
     edited_files: Vec<files::EditedFile>,
-    /// How many output lines of each background command have been shown.
-    shown: BTreeMap<String, usize>,
     /// The values that `capture=` has extracted from command output, by name. Later commands refer
     /// to such a value as `${NAME}`.
     captured: BTreeMap<String, String>,
@@ -182,21 +177,22 @@ pub(crate) fn resume(
         runner.index = index;
         runner.release(block);
         runner.prepare_units(block);
+        if run.policy.delayed.contains(&index) {
+            runner.deadline += PAUSE;
+            std::thread::sleep(PAUSE);
+        }
         let seen = runner.block(block, is_new);
         (run.finished)(block, &seen);
         runner.watch_units(block);
         left.push(runner.left.clone());
         let has_failed = compare::has_failed(block, &seen);
         let is_judged = index >= run.blocks.start;
-        // In version 2, a later block is pointless after a failure, even if nobody compares it.
-        let ends_run = has_failed && chapter.header.dialect.stops_at_failure;
-        if !is_judged && !ends_run {
+        // A later block is pointless after a failure, even if nobody compares it.
+        if !is_judged && !has_failed {
             continue;
         }
         let stop = run.policy.ends_run(chapter, index, &seen);
-        if let (Action::Picture(_), [drawn]) = (&block.action, &seen.steps[..])
-            && !chapter.header.dialect.is_recorded
-        {
+        if let (Action::Picture(_), [drawn]) = (&block.action, &seen.steps[..]) {
             observed.pictures.insert(block.span.0, drawn.lines.clone());
         }
         observed.seen.insert(index, seen);
@@ -288,11 +284,6 @@ impl<'a> Runner<'a> {
         if let Err(error) = result {
             seen.trouble = Some(format!("{error:#}"));
         }
-        let shows_placeholders = !self.chapter.header.dialect.shows_real_values;
-        if shows_placeholders && seen.trouble.is_none() && self.mostly_redacted(&seen) {
-            seen.trouble =
-                Some(format!("more than {MAX_REDACTED_PERCENT} % of the output is redacted"));
-        }
         let more = |(name, count): (&String, &usize)| {
             (fired.get(name) != Some(count)).then(|| name.clone())
         };
@@ -363,16 +354,6 @@ impl<'a> Runner<'a> {
 
     fn nodes(&self, block: &Block) -> Vec<String> {
         block.place.nodes(&self.cluster.nodes())
-    }
-
-    fn mostly_redacted(&self, seen: &Seen) -> bool {
-        let lines = seen.steps.iter().flat_map(|step| &step.lines);
-        let (mut all, mut hidden) = (0, 0);
-        for line in lines {
-            all += line.len();
-            hidden += self.run.rules.placeholder().find_iter(line).map(|m| m.len()).sum::<usize>();
-        }
-        hidden * 100 > all * MAX_REDACTED_PERCENT
     }
 }
 

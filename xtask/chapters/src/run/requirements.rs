@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::Deserialize;
 
 use super::cluster;
-use crate::document::{Chapter, Language, Need};
+use crate::document::{Chapter, Need};
 use crate::project::{Project, inputs};
 use lab::paths::{self, Exit};
 use lab::ui::Ui;
@@ -33,13 +33,9 @@ struct Finding {
 pub(crate) fn check_allowed(project: &Project, chapter: &Chapter) -> anyhow::Result<()> {
     let (header, at) = (&chapter.header, chapter.source.at(0));
     if header.needs_toolkit() && surroundings::get().toolkit.is_none() {
-        let why = match header.language {
-            Language::One => "or add `language = 2` to its header",
-            Language::Two => "or remove the keys for the agent from its header",
-        };
         let text = format!(
             "{at}: the nodes of this chapter run quorate; run `cargo xtask book` in a clone of \
-             quorate, {why}"
+             quorate, or remove the keys for the agent from its header"
         );
         return Err(Exit::error(Exit::MISSING, text));
     }

@@ -1,11 +1,10 @@
-//! The shell that runs a block of version 2.
+//! The shells on a node.
 //!
-//! One shell runs all commands of the block. It passes each to `eval`, and then prints a line with
-//! a random mark and the exit code. The commands travel in the environment, so that `ps` and
-//! `pkill -f` do not find them. The shell saves its directory and exported variables in a file that
-//! a restart of the node removes.
+//! A shell passes each command to `eval`, and then prints a line with a random mark and the exit
+//! code. It saves its state in a file that a restart of the node removes.
 //!
-//! The lasting shell of a page prints the same marks, but reads its commands from its input.
+//! The lasting shell of a node reads its commands from its input. A command that needs a terminal
+//! gets a shell of its own, and travels in the environment, so that `pkill -f` does not find it.
 
 use std::fmt::Write as _;
 use std::hash::{BuildHasher as _, RandomState};
@@ -141,10 +140,12 @@ fn run(command: &str, stderr: Stderr, before: &str, after: &str) -> String {
 }
 
 /// A command that saves the directory, variables, functions and aliases of its shell in `file`.
+/// It leaves out the runner's own variables, which would replace the commands of the next shell.
 fn copy_state(file: &str) -> String {
     format!(
         "(set +eux; unset IFS {COMMAND_MARK} SHLVL TERM COLUMNS; \
-         [ \"$BASH\" ] || {{ set | sed /^PPID=/d; export -p; exit; }}; \
+         [ \"$BASH\" ] || {{ unset $(set | sed -n '/^__[a-z_0-9]*=/s/=.*//p'); \
+         set | sed /^PPID=/d; export -p; exit; }}; \
          trap - DEBUG ERR EXIT; for __name in $(compgen -v); do case $__name in \
          BASH*|*RANDOM|SECONDS|LINENO|GROUPS|DIRSTACK|PIPESTATUS|_|__*) ;; \
          *) declare -p $__name;; esac; done; \

@@ -1,23 +1,14 @@
-//! Gives each command its shell: a new one, that of its block, or the lasting one of its node.
+//! Runs each command in the lasting shell of its node and user.
 
-use std::ops::Range;
 use std::sync::{Arc, Mutex};
-use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::anyhow;
-
 use super::session::{Ended, Progress, Script, Session};
-use super::{HOME, Runner, Seat, locked};
-use crate::document::block::{SECOND, Stderr};
-use crate::document::{Block, Console, Lifetime, Place, Step, attributes};
+use super::{Runner, Seat, locked};
+use crate::document::{Block, Console, Place, Step, attributes};
 use lab::Output;
 
 impl Runner<'_> {
-    pub(super) fn lifetime(&self) -> Lifetime {
-        self.chapter.header.dialect.shell
-    }
-
     /// Starts a shell whose output the audience gets.
     pub(super) fn start_shell(&self, node: &str, script: &Script) -> anyhow::Result<Session> {
         let mut shell = Session::start(self.cluster, node, script)?;
@@ -25,48 +16,24 @@ impl Runner<'_> {
         Ok(shell)
     }
 
-    /// Starts the shells that live for one attempt of these steps.
-    pub(super) fn open(
-        &mut self,
-        block: &Block,
-        console: &Console,
-        steps: Range<usize>,
-    ) -> anyhow::Result<Vec<Session>> {
-        let mut shells = Vec::new();
-        if self.lifetime() != Lifetime::Block {
-            return Ok(shells);
-        }
-        for node in self.nodes(block) {
-            let script = self.script(&node, console, &console.steps[steps.clone()])?;
-            let seat = (node, None);
-            let is_continued = steps.end < console.steps.len();
-            let save = self.state_file(&seat) + if is_continued { "-start" } else { "" };
-            let script =
-                Script { is_continued, save: Some(save.clone()), is_watched: true, ..script };
-            shells.push(self.start_shell(&seat.0, &script)?);
-            self.left.states.insert(seat, save);
-        }
-        Ok(shells)
-    }
-
-    /// Runs a command on all nodes of its block at once. `shells` come from [`Self::open`].
+    /// Runs a command on all nodes of its block at once.
     pub(super) fn execute(
         &mut self,
         block: &Block,
         console: &Console,
         step: &Step,
-        shells: &mut [Session],
         limit: Duration,
     ) -> anyhow::Result<Vec<Ended>> {
         let until = Instant::now() + limit;
-        match self.lifetime() {
-            _ if block.place == Place::Host => Ok(vec![ended(self.on_host(step, limit)?)]),
-            Lifetime::Command => self.in_new_shells(block, console, step, limit),
-            Lifetime::Block => Ok(shells.iter_mut().map(|shell| finish(shell, until)).collect()),
-            Lifetime::Page if console.terminal.is_some() => {
-                self.on_terminals(block, console, step, until)
-            }
-            Lifetime::Page => self.in_lasting_shells(block, console, step, until),
+        if block.place == Place::Host {
+            // The toolkit may restart any node. A new shell starts from the saved state, if any.
+            let jobs = &self.left.jobs;
+            self.left.shells.retain(|seat, _| jobs.iter().any(|job| job.seat == *seat));
+            Ok(vec![ended(self.on_host(step, limit)?)])
+        } else if console.terminal.is_some() {
+            self.on_terminals(block, console, step, until)
+        } else {
+            self.in_lasting_shells(block, console, step, until)
         }
     }
 
@@ -77,29 +44,6 @@ impl Runner<'_> {
         let words = words.get(2..).unwrap_or_default().iter();
         let words = Vec::from_iter(words.map(|word| self.filled(word)));
         self.cluster.host(&words, limit, &|line| self.tell(|audience| audience.line("", line)))
-    }
-
-    fn in_new_shells(
-        &self,
-        block: &Block,
-        console: &Console,
-        step: &Step,
-        limit: Duration,
-    ) -> anyhow::Result<Vec<Ended>> {
-        let cluster = self.cluster;
-        thread::scope(|scope| {
-            let mut running = Vec::new();
-            for node in self.nodes(block) {
-                let line = self.command(step, &node)?;
-                let script = line.before + &script(console.stderr, &line.text);
-                running.push(scope.spawn(move || match console.terminal {
-                    Some(size) => cluster.exec_on_terminal(&node, &script, size, limit),
-                    None => cluster.exec(&node, &script, limit),
-                }));
-            }
-            let lost = |_| Err(anyhow!("the thread of a node panicked"));
-            running.into_iter().map(|it| it.join().unwrap_or_else(lost).map(ended)).collect()
-        })
     }
 
     /// A lasting shell has no terminal. So the command gets a shell of its own, which starts from
@@ -146,6 +90,8 @@ impl Runner<'_> {
         step: &Step,
         until: Instant,
     ) -> anyhow::Result<Vec<Ended>> {
+        // A node may have restarted since the last command.
+        self.left.shells.retain(|_, shell| locked(shell).peek(Instant::now()).is_none());
         let mut entered = Vec::new();
         for node in self.nodes(block) {
             let (command, seat) = (self.command(step, &node)?.whole(), self.seat(&node, console));
@@ -161,13 +107,14 @@ impl Runner<'_> {
             let save = self.state_file(&seat);
             locked(&self.left.shells[&seat]).enter(&command, console.stderr, &save);
             locked(&self.left.shells[&seat]).echo = self.echo(&node);
-            self.left.states.insert(seat.clone(), save);
-            entered.push(seat);
+            entered.push((seat, save));
         }
         let mut all = Vec::new();
-        for seat in entered {
+        for (seat, save) in entered {
             let ended = finish(&mut locked(&self.left.shells[&seat]), until);
-            if !matches!(ended.end, Progress::Done(_)) {
+            if matches!(ended.end, Progress::Done(_)) {
+                self.left.states.insert(seat, save);
+            } else {
                 self.is_stuck = true;
                 self.left.shells.remove(&seat);
             }
@@ -179,7 +126,7 @@ impl Runner<'_> {
     /// Where the commands of a block run on this node.
     pub(super) fn seat(&self, node: &str, console: &Console) -> Seat {
         let seat = (node.to_owned(), console.user().map(str::to_owned));
-        let is_optional = console.page.as_ref().is_some_and(|page| page.is_user_optional);
+        let is_optional = console.page.is_user_optional;
         let is_missing = |user: &str| {
             let found =
                 self.cluster.exec(node, &format!("id {}", lab::quoted(user)), lab::STEP_LIMIT);
@@ -227,21 +174,4 @@ pub(super) fn finish(shell: &mut Session, until: Instant) -> Ended {
 fn ended(output: Output) -> Ended {
     let end = if output.timed_out { Progress::Late } else { Progress::Done(output.exit) };
     Ended::new(end, output.lines)
-}
-
-/// Builds the shell script that runs `command` in a node. `streams` decides whether stderr is
-/// merged into stdout, kept separate or dropped.
-fn script(streams: Stderr, command: &str) -> String {
-    let plain = format!("cd {HOME} && {command}");
-    match streams {
-        Stderr::Join => plain,
-        Stderr::Drop => format!("exec 2>/dev/null; {plain}"),
-        // Buffer both streams in files. Print stdout first and then stderr, so that the lines
-        // always appear in the same order. The newline before `)` is needed if the command ends
-        // with a here-document.
-        Stderr::Split => format!(
-            "t=$(mktemp -d); ( {plain}\n) >$t/1 2>$t/2; code=$?; awk 1 $t/1; \
-             if [ -s $t/2 ]; then echo {SECOND}; cat $t/2; fi; rm -r $t; exit $code"
-        ),
-    }
 }

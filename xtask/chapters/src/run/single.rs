@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::session::{Progress, Script, Session};
-use super::{Cluster, Left, Run, Runner, locked};
+use super::{Cluster, Left, Run, Runner};
 use crate::document::{Block, Chapter};
 use crate::record::Seen;
 
@@ -54,8 +54,6 @@ pub(crate) fn block(
 ) -> Seen {
     // An earlier run of the block may still occupy a port.
     left.end_servers(cluster, &run.blocks);
-    // The reader may have killed a node since the last block.
-    left.shells.retain(|_, shell| locked(shell).peek(Instant::now()).is_none());
 
     let mut runner = Runner::new(chapter, cluster, run, std::mem::take(left));
     runner.index = run.blocks.start;

@@ -19,7 +19,7 @@ use crate::record::{Observed, Sign};
 pub(super) const TRIAL: Duration = Duration::from_millis(500);
 const ADVICE: &str = "correct its command; if it may end, add the word `lenient`";
 
-/// A background command of version 2 on one node.
+/// A background command on one node.
 #[derive(Clone)]
 pub(super) struct Background {
     name: String,

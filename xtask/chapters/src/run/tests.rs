@@ -9,16 +9,14 @@ use proptest::prelude::*;
 
 use super::{Cluster, Run};
 use crate::document::tests::chapter;
-use crate::document::{Block, Chapter, Rules, edit, sum};
+use crate::document::{Block, Chapter, edit, sum};
 use crate::judge::accept::{self, renew};
 use crate::judge::{Drift, Policy, Stop, stale};
 use crate::project::provenance::Stamp;
 use crate::record::{self, ChapterRecord, FileRecord, Files, Observed};
-use crate::render::chapter::{self, Sources};
+use crate::render::chapter::Sources;
+use crate::render::page::tests::built;
 use lab::{Output, Process};
-
-const RULES: &str = "[[rule]]\nname = 'id'\nregex = '(id-[0-9]+)'\nstem = 'ID'\nnumbered = true\n";
-static PARSED_RULES: LazyLock<Rules> = LazyLock::new(|| Rules::parse(RULES).expect("good"));
 
 /// A search string and a list of prepared results. If a command contains the search string, the
 /// fake cluster returns the next result from the list. Each result holds an exit code and the
@@ -59,12 +57,8 @@ impl Cluster for Fake {
     fn nodes(&self) -> Vec<String> {
         ["h1", "h2", "h3"].map(str::to_owned).to_vec()
     }
-    fn exec(&self, node: &str, script: &str, timeout: Duration) -> anyhow::Result<Output> {
+    fn exec(&self, node: &str, script: &str, _: Duration) -> anyhow::Result<Output> {
         let mut output = self.answer(node, script);
-        if script.ends_with("sleep infinity") {
-            std::thread::sleep(timeout);
-            output.timed_out = true;
-        }
         let path = script.strip_prefix("sha256sum ").map(|word| word.trim_matches('\''));
         if let (Some(path), true) = (path, output.lines.is_empty()) {
             let (noted, begin) = (self.noted.lock(), format!("{node}: {path} = "));
@@ -74,15 +68,6 @@ impl Cluster for Fake {
         }
         Ok(output)
     }
-    fn exec_on_terminal(
-        &self,
-        node: &str,
-        script: &str,
-        _size: (u16, u16),
-        timeout: Duration,
-    ) -> anyhow::Result<Output> {
-        self.exec(node, script, timeout)
-    }
     fn spawn(
         &self,
         _: &str,
@@ -90,10 +75,10 @@ impl Cluster for Fake {
         _: &[String],
         _: lab::Attachment<'_>,
     ) -> anyhow::Result<Process> {
-        anyhow::bail!("version 1 starts no session")
+        anyhow::bail!("the tests with containers have shells")
     }
     fn cause(&self, _event: &lab::Event) -> anyhow::Result<()> {
-        anyhow::bail!("version 1 has no events")
+        anyhow::bail!("the tests with containers have events")
     }
     fn states(&self) -> anyhow::Result<Vec<lab::NodeState>> {
         Ok(Vec::new())
@@ -106,10 +91,14 @@ impl Cluster for Fake {
     fn host(
         &self,
         words: &[String],
-        _timeout: Duration,
+        timeout: Duration,
         _printed: &dyn Fn(&str),
     ) -> anyhow::Result<Output> {
-        Ok(self.answer("host", &words.join("|")))
+        if words == ["sleep", "infinity"] {
+            std::thread::sleep(timeout);
+            return Ok(Output { timed_out: true, ..self.answer("host", "") });
+        }
+        Ok(self.answer("host", &words.join(" ")))
     }
     fn logs(&self, _node: &str) -> anyhow::Result<Vec<String>> {
         Ok(Vec::new())
@@ -130,28 +119,23 @@ fn read(path: &str) -> io::Result<Vec<u8>> {
     }
 }
 
-fn run_of<'a>(rules: &'a Rules, progress: &'a dyn Fn(&Block)) -> Run<'a> {
+fn run_of<'a>(progress: &'a dyn Fn(&Block)) -> Run<'a> {
     static POLICY: LazyLock<Policy> = LazyLock::new(Policy::default);
-    Run {
-        rules,
-        read: &read,
-        policy: &POLICY,
-        blocks: 0..usize::MAX,
-        progress,
-        finished: &|_, _| {},
-    }
+    Run { read: &read, policy: &POLICY, blocks: 0..usize::MAX, progress, finished: &|_, _| {} }
 }
 
 fn run(chapter: &Chapter, cluster: &Fake) -> Observed {
-    super::chapter(chapter, cluster, &run_of(&PARSED_RULES, &|_| {}))
+    super::chapter(chapter, cluster, &run_of(&|_| {}))
 }
 
 fn drifts(chapter: &Chapter, observed: &Observed) -> Vec<Drift> {
     Policy::default().judge(chapter, observed).drifts
 }
 
+/// The fake cluster has no shells, so the commands go to its toolkit.
 fn good(text: &str) -> Chapter {
-    chapter(text).expect("a good chapter")
+    let text = text.replace("@run ", "@run host ").replace("\n$ ", "\n$ cargo xtask ");
+    chapter(&text).expect("a good chapter")
 }
 
 fn reports(drifts: &[Drift]) -> String {
@@ -161,8 +145,8 @@ fn reports(drifts: &[Drift]) -> String {
 #[test]
 fn matching_output_is_redacted_across_blocks() {
     let chapter = good(
-        "```console {node=h1 id=a}\n$ one 10.91.1.11\nmember [ID1] of 10.91.1.11\n```\n\
-         ```console {node=h2 id=b}\n$ two\nthis is [ID2], and that is [ID1]\n```\n",
+        "@run id=a\n```console\n$ one 10.91.1.11\nmember [ID1] of 10.91.1.11\n```\n\
+         @run id=b\n```console\n$ two\nthis is [ID2], and that is [ID1]\n```\n",
     );
     let cluster = Fake::default()
         .on("one 10.91.7.11", &[(0, "member id-5 of 10.91.7.11")])
@@ -175,16 +159,17 @@ fn matching_output_is_redacted_across_blocks() {
 #[test]
 fn difference_shows_its_place_and_ends_the_chapter() {
     let chapter = good(
-        "Words.\n```console {node=h1 id=a}\n$ cat f\nsame\nexported by h1\n```\n\
-         ```console {node=h1 id=b}\n$ other\n```\n",
+        "Words.\n@run id=a\n```console\n$ cat f\nsame\nexported by h1\n```\n\
+         @run id=b\n```console\n$ other\n```\n",
     );
     let cluster = Fake::default().on("cat f", &[(0, "same\nexported by node h1")]);
     let observed = run(&chapter, &cluster);
     let report = reports(&drifts(&chapter, &observed));
     for part in [
-        "drift  c.md:6  block a  on h1  (exit 0, ",
-        "    4 | $ cat f\n    5   same\n    6 - exported by h1\n      + exported by node h1\n",
-        "accept with: cargo xtask book accept --block a",
+        "drift  c.md:7  block a  on host  (exit 0, ",
+        "    5 | $ cargo xtask cat f\n    6   same\n    7 - exported by h1\n",
+        "by h1\n      + exported by node h1\n",
+        "is right: cargo xtask book accept --chapter c",
     ] {
         assert!(report.contains(part), "{part:?} is not in\n{report}");
     }
@@ -193,7 +178,7 @@ fn difference_shows_its_place_and_ends_the_chapter() {
 
 #[test]
 fn another_exit_code_and_a_timeout_are_drifts() {
-    let chapter = good("```console {node=h1 id=a exit=1}\n$ fail\nno\n```\n");
+    let chapter = good("@run id=a exit=1\n```console\n$ fail\nno\n```\n");
     let observed = run(&chapter, &Fake::default().on("fail", &[(2, "no")]));
     assert!(reports(&drifts(&chapter, &observed)).contains("exit 2 instead of 1"));
     let observed = run(&chapter, &Fake::default().on("fail", &[(137, "TIMEOUT")]));
@@ -202,7 +187,7 @@ fn another_exit_code_and_a_timeout_are_drifts() {
 
 #[test]
 fn limit_of_the_chapter_is_named_when_it_ends_a_command() {
-    let mut chapter = good("```console {node=h1 id=a timeout=5m}\n$ sleep infinity\n```\n");
+    let mut chapter = good("@run id=a timeout=5m\n```console\n$ sleep infinity\n```\n");
     chapter.header.timeout = Duration::from_millis(200);
     let report = reports(&drifts(&chapter, &run(&chapter, &Fake::default())));
     assert!(report.contains("longer than 200ms; allow more with `timeout` in its"), "{report}");
@@ -210,7 +195,7 @@ fn limit_of_the_chapter_is_named_when_it_ends_a_command() {
 
 #[test]
 fn eventually_repeats_until_the_output_matches() {
-    let text = "```console {node=h1 id=a eventually=5s every=1ms}\n$ cat f\nthere\n```\n";
+    let text = "@run id=a eventually=5s every=1ms\n```console\n$ cat f\nthere\n```\n";
     let cluster = Fake::default().on("cat f", &[(1, "id-1 none"), (1, "none"), (0, "there")]);
     let observed = run(&good(text), &cluster);
     assert_eq!(reports(&drifts(&good(text), &observed)), "");
@@ -222,52 +207,12 @@ fn eventually_repeats_until_the_output_matches() {
 }
 
 #[test]
-fn several_nodes_are_grouped_in_their_order() {
-    let chapter = good("```console {node=all id=a}\n$ hostname\nh1:\nh1\nh2:\nh2\nh3:\nh3\n```\n");
-    let observed = run(&chapter, &Fake::default().on("hostname", &[(0, "NODE")]));
-    assert_eq!(reports(&drifts(&chapter, &observed)), "");
-}
-
-#[test]
-fn background_command_shows_the_rest_when_stopped() {
-    let chapter = good(
-        "```console {node=h1 id=a bg=agent every=1ms}\n$ quorate run\nstarting\nready\n```\n\
-         ```console {node=h1 id=b stop=agent signal=TERM exit=3}\nstopping\n```\n",
-    );
-    let cluster = Fake::default()
-        .on("kill -TERM", &[(0, "3\nstarting\nready\nstopping")])
-        .on("cat /tmp/.book/agent.out", &[(0, "starting"), (0, "starting\nready\nmore")]);
-    let observed = run(&chapter, &cluster);
-    assert_eq!(reports(&drifts(&chapter, &observed)), "");
-    let noted = cluster.noted.lock().expect("not poisoned").join("\n");
-    assert!(noted.contains("exec quorate run"), "{noted}");
-}
-
-#[test]
-fn hidden_stop_block_shows_no_empty_prompt() {
-    let chapter = good(
-        "```console {node=h1 id=a bg=agent every=1ms}\n$ quorate run\nready\n```\n\
-         ```console {node=h1 id=b stop=agent signal=TERM hide}\n```\n",
-    );
-    let cluster = Fake::default()
-        .on("kill -TERM", &[(0, "0\nready")])
-        .on("cat /tmp/.book/agent.out", &[(0, "ready")]);
-    let seen = run(&chapter, &cluster).seen;
-    let record = renew::record(&chapter, &seen, &ChapterRecord::default(), &files());
-    let files = files();
-    let sources = Sources::of(&record, &files, &PARSED_RULES);
-    let page = chapter::page(&chapter, &sources).expect("renders");
-    let (_, hidden) = page.split_once("<details").expect("a hidden block");
-    assert!(!hidden.contains('$'), "{hidden}");
-}
-
-#[test]
 fn host_blocks_run_toolkit_commands_with_local_names() {
     let chapter = good(
-        "```console {host id=a}\n$ cargo xtask cluster kill 'h 3'\nok\n```\n\
-         ```yaml {file=x.yaml node=h2 to=/etc/x.yaml}\n```\n",
+        "@run id=a\n```console\n$ cluster kill 'h 3'\nok\n```\n\
+         @file=x.yaml node=h2 to=/etc/x.yaml\n```yaml\n```\n",
     );
-    let cluster = Fake::default().on("cluster|kill|h 3", &[(0, "ok")]);
+    let cluster = Fake::default().on("cluster kill h 3", &[(0, "ok")]);
     assert_eq!(reports(&drifts(&chapter, &run(&chapter, &cluster))), "");
     let noted = cluster.noted.lock().expect("not poisoned").join("\n");
     assert!(noted.contains("h2: /etc/x.yaml = graph: x\nat: 10.91.7.11"), "{noted}");
@@ -275,18 +220,18 @@ fn host_blocks_run_toolkit_commands_with_local_names() {
 
 #[test]
 fn file_that_differs_in_the_node_is_reported() {
-    let chapter = good("```yaml {file=x.yaml node=h1,h2 to=/etc/x.yaml}\n```\n");
+    let chapter = good("@file=x.yaml node=h1,h2 to=/etc/x.yaml\n```yaml\n```\n");
     assert_eq!(reports(&drifts(&chapter, &run(&chapter, &Fake::default()))), "");
     let other = Fake::default().on("sha256sum", &[(0, "00ff  /etc/x.yaml")]);
     let text = reports(&drifts(&chapter, &run(&chapter, &other)));
     assert!(
-        text.contains("c.md:2") && text.contains("/etc/x.yaml in h1 differs from x.yaml"),
+        text.contains("c.md:3") && text.contains("/etc/x.yaml in h1 differs from x.yaml"),
         "{text}"
     );
 }
 
-const BLESSED: &str = "```console {node=h1 id=a}\n$ show\nhead [..]\n...\nlast\n```\n\
-                       ```yaml {file=x.yaml node=h1 to=/x}\n```\n";
+const BLESSED: &str = "@run id=a\n```console\n$ show\nhead [..]\n...\nlast\n```\n\
+                       @file=x.yaml node=h1 to=/x\n```yaml\n```\n";
 
 fn files() -> Files {
     BTreeMap::from([("x.yaml".to_owned(), FileRecord::of("graph: x\n"))])
@@ -321,7 +266,7 @@ fn blessing_keeps_the_wildcards_that_still_match() {
     let edits = accept::edits(&chapter, &observed.seen, &observed.again);
     let text = chapter.source.text();
     let text = edit::apply(&text, &edits.iter().collect::<Vec<_>>());
-    assert!(text.contains("$ show\nhead [..]\n...\nend\n```"), "{text}");
+    assert!(text.contains("show\nhead [..]\n...\nend\n```"), "{text}");
 }
 
 #[test]
@@ -344,18 +289,18 @@ fn outdated_record_is_reported_with_its_line() {
             .contains("block a  has no record")
     );
     let mut edited = record.clone();
-    edited.blocks[0].steps[0].lines[1] = "y".into();
+    edited.blocks[0].steps[0].lines[0] = "y".into();
     assert!(
         differences(&edited, &chapter, files())
-            .contains("c.md:2  block a  has a record that was edited")
+            .contains("c.md:3  block a  has a record that was edited")
     );
     let other = good(&BLESSED.replace("last", "end"));
     let text = differences(&record, &other, files());
-    assert!(text.contains("was edited since") && text.contains("+ last"), "{text}");
+    assert!(text.contains("was edited since"), "{text}");
     let changed = BTreeMap::from([("x.yaml".to_owned(), FileRecord::of("graph: y\n"))]);
     let text = differences(&record, &chapter, changed);
     assert!(text.contains("x.yaml:1") && text.contains("-graph: x"), "{text}");
-    let without = good("```yaml {file=x.yaml node=h1 to=/x}\n```\n");
+    let without = good("@file=x.yaml node=h1 to=/x\n```yaml\n```\n");
     assert!(differences(&record, &without, files()).contains("no longer in the chapter"));
 }
 
@@ -364,21 +309,18 @@ fn the_page_shows_the_recorded_lines_and_no_pattern() {
     let chapter = good(&format!("# Title\n{BLESSED}"));
     let record = recorded(&chapter, "head <1> id-9\n\nx\nlast", &ChapterRecord::default());
     let files = files();
-    let sources = Sources::of(&record, &files, &PARSED_RULES);
-    let page = chapter::page(&chapter, &sources).expect("renders");
-    assert!(!page.contains("[..]") && !page.contains("\n...\n"), "{page}");
+    let sources = Sources::of(&record, &files);
+    let page = built(&chapter, &sources);
+    assert!(!page.contains("[..]"), "{page}");
     let start = page.find("<code").and_then(|at| page[at..].find('>').map(|end| at + end + 1));
     let body = &page[start.expect("a block")..];
     let body = &body[..body.find("</code>").expect("closed")];
     let tags = regex::Regex::new("<[^>]*>").expect("good");
     let plain = tags.replace_all(body, "").replace("&lt;", "<").replace("&gt;", ">");
-    assert_eq!(plain, "$ show\nhead <1> [ID1]\n\nx\nlast");
-    let stale = Sources { record: &ChapterRecord::default(), ..sources };
-    assert!(chapter::page(&chapter, &stale).is_err(), "a page without record is not built");
+    assert_eq!(plain, "$ cargo xtask show\nhead <1> id-9\n...\nlast");
 }
 
-const MADE: &str = "# T\n```table {schema=rule node=h1 id=rule}\n```\n\
-    ```diagram {graph=x.yaml node=h1 id=picture caption=\"all of it\"}\n```\n";
+const MADE: &str = "@schema=rule id=rule\n@graph=x.yaml caption=\"all of it\"\n";
 
 #[test]
 fn generated_output_is_recorded_and_shown() {
@@ -393,8 +335,8 @@ fn generated_output_is_recorded_and_shown() {
     assert_eq!(record.blocks[0].steps[0].lines, ["as\tstring\t"]);
     assert_eq!(record.blocks[1].steps[0].lines, ["<svg>10.91.1.11</svg>"]);
     let files = files();
-    let sources = Sources::of(&record, &files, &PARSED_RULES);
-    let page = chapter::page(&chapter, &sources).expect("renders");
+    let sources = Sources::of(&record, &files);
+    let page = built(&chapter, &sources);
     for part in ["<code>as</code>", "data:image/svg+xml;base64,"] {
         assert!(page.contains(part), "{part} is not in {page}");
     }
@@ -410,7 +352,7 @@ proptest! {
         word in "[a-z]{1,6}",
     ) {
         let at = at % lines.len();
-        let chapter = good(&format!("```console {{node=h1 id=a}}\n$ \
+        let chapter = good(&format!("@run id=a\n```console\n$ \
         show\n{}\n```\n", lines.join("\n")));
         let output = |lines: &[String]| {
             run(&chapter, &Fake::default().on("show", &[(0, &lines.join("\n"))]))
@@ -420,71 +362,46 @@ proptest! {
         other[at] = format!("{} {word}", other[at]);
         let observed = output(&other);
         prop_assert_eq!(drifts(&chapter, &observed).len(), 1);
-        let expected = format!("c.md:{}", 4 + at);
+        let expected = format!("c.md:{}", 5 + at);
         prop_assert_eq!(drifts(&chapter, &observed)[0].at.to_string(), expected);
         // `accept` writes the actual output into the chapter. A second `accept` must then find
         // nothing to edit.
         let edits = accept::edits(&chapter, &observed.seen, &observed.again);
         let text = edit::apply(&chapter.source.text(), &edits.iter().collect::<Vec<_>>());
-        let blessed = good(text.split_once('\n').map_or("", |(_, rest)| rest));
+        let blessed = crate::document::tests::page(&text).unwrap();
         prop_assert_eq!(accept::edits(&blessed, &observed.seen, &observed.again), Vec::new());
     }
 }
 
 #[test]
 fn captured_value_is_recorded_by_its_name() {
-    let text = "```console {node=h1 id=a capture='MEMBER:(id-[0-9]+)'}\n$ one\nthe member is \
-                [ID1]\n```\n```console {node=h1 id=b}\n$ remove ${MEMBER} ${OTHER}\ngone\n```\n";
+    let text = "@run id=a capture='MEMBER:(id-[0-9]+)'\n```console\n$ one\nthe member is \
+                [ID1]\n```\n@run id=b\n```console\n$ remove ${MEMBER} ${OTHER}\ngone\n```\n";
     let chapter = good(text);
     let cluster = Fake::default()
         .on("one", &[(0, "the member is id-7")])
         .on("remove id-7 ${OTHER}", &[(0, "gone")]);
     let observed = run(&chapter, &cluster);
     assert_eq!(reports(&drifts(&chapter, &observed)), "");
-    assert_eq!(observed.seen[&1].steps[0].command, "remove ${MEMBER} ${OTHER}");
+    assert_eq!(observed.seen[&1].steps[0].command, "cargo xtask remove ${MEMBER} ${OTHER}");
     let nothing = Fake::default().on("one", &[(0, "the member is [ID1]")]);
     let report = reports(&drifts(&chapter, &run(&chapter, &nothing)));
     assert!(report.contains("the output has no match for `capture=MEMBER`"), "{report}");
-    for (wrong, why) in [
-        ("capture=x:(a)", "NAME may contain only"),
-        ("capture=X:a", "needs exactly one group"),
-        ("tty=80", "`tty` must be WIDTHxHEIGHT"),
-        ("tty=80x24 bg=x", "combined with `bg` or `stop`"),
-    ] {
-        let bad = text.replace("capture='MEMBER:(id-[0-9]+)'", wrong);
-        let problems = chapter_problems(&bad);
-        assert!(problems.iter().any(|one| one.contains(why)), "{wrong}: {problems:?}");
-    }
-}
-
-fn chapter_problems(text: &str) -> Vec<String> {
-    crate::document::tests::chapter(text).expect_err("refused")
-}
-
-#[test]
-fn colours_are_recorded_beside_the_compared_text() {
-    let chapter = good("```console {node=h1 id=a tty=80x24}\n$ one\nerror: no\n```\n");
-    let cluster = Fake::default().on("one", &[(0, "\u{1b}[31merror\u{1b}[0m: no")]);
-    let observed = run(&chapter, &cluster);
-    assert_eq!(reports(&drifts(&chapter, &observed)), "");
-    let step = &observed.seen[&0].steps[0];
-    assert_eq!(step.lines, ["error: no"]);
-    assert_eq!(step.coloured, ["\u{1b}[31merror\u{1b}[0m: no"]);
 }
 
 #[test]
 fn run_continues_after_the_unchanged_blocks() {
     let text = |last: &str| {
         format!(
-            "```console {{node=h1 id=a}}\n$ one\nthe member is [ID1]\n```\n\
-             ```console {{node=h1 id=b}}\n$ {last}\nof the members [ID1] is before [ID2]\n```\n"
+            "@run id=a\n```console\n$ one\nthe member is [ID1]\n```\n\
+             @run id=b\n```console\n$ {last}\nof the members [ID1] is before [ID2]\n```\n"
         )
     };
     let cluster = Fake::default()
         .on("one", &[(0, "the member is id-4")])
         .on("two", &[(0, "of the members id-4 is before id-9")]);
     let progress = |_: &Block| {};
-    let run = run_of(&PARSED_RULES, &progress);
+    let run = run_of(&progress);
     let mut left = Vec::new();
     super::resume(&good(&text("none")), &cluster, &run, &mut left);
     assert_eq!(left.len(), 2);
@@ -499,13 +416,13 @@ fn run_continues_after_the_unchanged_blocks() {
 #[test]
 fn earlier_blocks_run_without_a_comparison() {
     let chapter = good(
-        "```console {node=h1 id=a}\n$ one\nthe member is [ID1]\n```\n\
-         ```console {node=h1 id=b}\n$ two\n[ID1] is left\n```\n",
+        "@run id=a\n```console\n$ one\nthe member is [ID1]\n```\n\
+         @run id=b\n```console\n$ two\n[ID1] is left\n```\n",
     );
     let cluster = Fake::default()
-        .on("one", &[(1, "no: the member is id-4")])
+        .on("one", &[(0, "no: the member is id-4")])
         .on("two", &[(0, "id-4 is lost")]);
-    let run = Run { blocks: 1..2, ..run_of(&PARSED_RULES, &|_| {}) };
+    let run = Run { blocks: 1..2, ..run_of(&|_| {}) };
     let observed = super::chapter(&chapter, &cluster, &run);
     let report = reports(&drifts(&chapter, &observed));
     assert!(report.contains("block b") && report.contains("+ [ID1] is lost"), "{report}");
@@ -513,36 +430,12 @@ fn earlier_blocks_run_without_a_comparison() {
 }
 
 #[test]
-fn standard_error_is_shown_separately_on_request() {
-    let text = "```console {node=h1 id=a stderr=split}\n$ one\nout\nstderr:\nerr\n```\n";
-    let cluster = Fake::default().on("2>$t/2", &[(0, "out\nstderr:\nerr")]);
-    let observed = run(&good(text), &cluster);
-    assert_eq!(reports(&drifts(&good(text), &observed)), "");
-    let noted = cluster.noted.lock().expect("not poisoned").join("\n");
-    assert!(noted.contains("( cd /root && one\n) >$t/1"), "{noted}");
-    // The fake cluster only logged the script. Now run that script in a real shell on this machine.
-    // Check stdout, stderr, their order and the exit code.
-    let home = noted.trim_start_matches("h1: ").replace("cd /root", "cd /");
-    for (command, exit, wanted) in [
-        ("(echo err >&2; printf out)", 0, "out\nstderr:\nerr\n"),
-        ("(echo out; exit 3)", 3, "out\n"),
-        ("cat <<END >&2\nerr\nEND", 0, "stderr:\nerr\n"),
-    ] {
-        let script = home.replace("&& one\n", &format!("&& {command}\n"));
-        let shell = std::process::Command::new("sh").arg("-c").arg(&script).output();
-        let shell = shell.expect("a shell");
-        assert_eq!(String::from_utf8_lossy(&shell.stdout), wanted, "{script}");
-        assert_eq!(shell.status.code(), Some(exit), "{script}");
-    }
-}
-
-#[test]
 fn provenance_page_shows_the_last_full_run() {
-    let chapter = good("# How\n```table {provenance}\n```\n");
+    let chapter = good("# How\n@provenance\n");
     let files = BTreeMap::new();
     let record = renew::record(&chapter, &BTreeMap::new(), &ChapterRecord::default(), &files);
-    let sources = Sources::of(&record, &files, &PARSED_RULES);
-    let page = chapter::page(&chapter, &sources).expect("renders");
+    let sources = Sources::of(&record, &files);
+    let page = built(&chapter, &sources);
     assert!(page.contains("not checked again"), "{page}");
     let one = |name: &str, value: &str| BTreeMap::from([(name.to_owned(), value.to_owned())]);
     let stamp = Stamp {
@@ -555,8 +448,7 @@ fn provenance_page_shows_the_last_full_run() {
         faults: vec!["partition by routes".into()],
         ..Stamp::default()
     };
-    let page = chapter::page(&chapter, &Sources { stamp: Some(&stamp), ..sources });
-    let page = page.expect("renders");
+    let page = built(&chapter, &Sources { stamp: Some(&stamp), ..sources });
     for part in [
         "<td><code>0123456789abcdef</code></td>",
         "<td>engine</td><td>20.10.24, API 1.41</td>",
@@ -567,20 +459,18 @@ fn provenance_page_shows_the_last_full_run() {
     ] {
         assert!(page.contains(part), "{part} is not in {page}");
     }
-    let wrong = chapter_problems("```table {provenance}\nx\n```\n");
-    assert!(wrong[0].contains("the build writes it"), "{wrong:?}");
 }
 
 #[test]
 fn first_bless_captures_from_unexpected_output() {
     let chapter = good(
-        "```console {node=h1 id=a capture='WORD:word (.*)'}\n$ one\n```\n\
-         ```console {node=h1 id=b}\n$ two ${WORD}\n```\n\
-         ```console {node=h1 id=c capture='NONE:no (.*)'}\n$ three\n```\n",
+        "@run id=a capture='WORD:word (.*)'\n```console\n$ one\n```\n\
+         @run id=b\n```console\n$ two ${WORD}\n```\n\
+         @run id=c capture='NONE:no (.*)'\n```console\n$ three\n```\n",
     );
     let cluster = Fake::default().on("one", &[(0, "the word 5.1")]).on("three", &[(0, "some")]);
     let policy = &Policy { stop: Stop::Never, ..Policy::default() };
-    let run = Run { policy, ..run_of(&PARSED_RULES, &|_| {}) };
+    let run = Run { policy, ..run_of(&|_| {}) };
     let observed = super::chapter(&chapter, &cluster, &run);
     let noted = cluster.noted.lock().expect("not poisoned").clone();
     assert!(noted.iter().any(|text| text.ends_with("two 5.1")), "{noted:?}");
@@ -623,7 +513,7 @@ fn going_back_undoes_the_edit_of_a_file() {
         let cluster = Fake::default().on("cat '/a'", &[(0, "a = 0")]);
         let mut left = Vec::new();
         let page = saving_page(how, "a = 1\n");
-        super::resume(&page, &cluster, &run_of(&PARSED_RULES, &|_| {}), &mut left);
+        super::resume(&page, &cluster, &run_of(&|_| {}), &mut left);
         super::go_back(&cluster, &mut left, 0).unwrap();
         assert_eq!(last_upload(&cluster), "a = 0\n", "{how}");
     }

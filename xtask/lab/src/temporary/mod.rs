@@ -16,7 +16,6 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{LazyLock, Mutex, MutexGuard, Once, OnceLock, PoisonError};
 use std::time::Duration;
 
-use futures_util::StreamExt;
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 use tokio::runtime::Runtime;
@@ -202,36 +201,6 @@ impl Lab {
         let request = ExecRequest { argv, env: Vec::new() };
         let attachment = Attachment { has_input: true, ..Attachment::default() };
         Ok(self.engine.attach(&self.container(node)?, request, attachment).await?)
-    }
-
-    /// Runs a shell command in a node, on a terminal of this width and height. Returns the exit
-    /// code and the output of the terminal. If the command times out, the exit code is 137.
-    pub fn exec_on_terminal(
-        &self,
-        node: &str,
-        command: &str,
-        (width, height): (u16, u16),
-        timeout: Duration,
-    ) -> anyhow::Result<(i64, String)> {
-        runtime()?.block_on(async {
-            let id = self.container(node)?;
-            let seconds = timeout.as_secs().max(1).to_string();
-            // Set the terminal size before the command starts, because the command might read the
-            // size only once.
-            let script = format!("stty cols {width} rows {height}; {command}");
-            let words = ["timeout", "-s", "KILL", &seconds, "sh", "-c", &script];
-            let request = ExecRequest {
-                argv: words.map(str::to_owned).to_vec(),
-                env: vec!["TERM=xterm-256color".to_owned()],
-            };
-            let mut terminal = self.engine.terminal(&id, request).await?;
-            let mut bytes = Vec::new();
-            while let Some(piece) = terminal.shown.next().await {
-                bytes.extend(piece?);
-            }
-            let code = self.engine.ended_terminal(&terminal.exec).await?;
-            Ok((code, String::from_utf8_lossy(&bytes).into_owned()))
-        })
     }
 
     /// Writes a file in a node and creates missing parent folders. A program that watches the file

@@ -113,21 +113,21 @@ fn engine_clips_play_from_files_and_without_scripts() {
 #[test]
 #[ignore = "needs a container engine"]
 fn engine_recording_changes_only_with_its_commands() {
-    const CHAPTER: &str = r#"<!-- quorate: nodes = 1 -->
+    const CHAPTER: &str = r#"<!-- quorate: nodes = 1, agent = "auto" -->
 # Clip
 
-```console {host id=freeze}
+<!-- quorate: run host id=freeze -->
+```console
 $ cargo xtask cluster -q pause h1
 ```
 
-```diagram {recording from=freeze id=clip caption="h1 freezes"}
-```
+<!-- quorate: recording from=freeze id=clip caption="h1 freezes" -->
 "#;
     need_engine();
     let root = tempfile::tempdir().unwrap();
     let folder = root.path().join("book");
     fs::create_dir_all(folder.join("src")).unwrap();
-    fs::write(folder.join("book.toml"), "[preprocessor.quorate]\n").unwrap();
+    fs::write(folder.join("book.toml"), "[preprocessor.quorate]\nroot = \"..\"\n").unwrap();
     fs::write(folder.join("src/SUMMARY.md"), "- [Clip](frozen.md)\n").unwrap();
     fs::write(folder.join("src/frozen.md"), CHAPTER).unwrap();
     let bless = |flags: &[&str]| {
@@ -144,5 +144,5 @@ $ cargo xtask cluster -q pause h1
     fs::write(folder.join("src/frozen.md"), CHAPTER.replace("pause", "kill")).unwrap();
     bless(&["--block", "freeze"]);
     let (is_built, said) = build();
-    assert!(!is_built && said.contains("frozen.md:8") && said.contains("other commands"), "{said}");
+    assert!(!is_built && said.contains("frozen.md:9") && said.contains("other commands"), "{said}");
 }

@@ -220,7 +220,7 @@ mod tests {
 
     #[test]
     fn search_word_is_in_only_one_output() {
-        let text = "```console {node=h1 id=a}\n$ one\n...\n```\n";
+        let text = "@run id=a\n```console\n$ one\n...\n```\n";
         let chapter = crate::document::tests::chapter(text).expect("a chapter");
         let page = Page { path: "c.md".into(), chapter };
         let steps = vec![crate::record::StepRecord {

@@ -1,6 +1,5 @@
-//! Checks that a built page of the book shows its chapter's code blocks in order. Blocks without
-//! attributes are not checked. The output in each block must be exactly the output that was
-//! recorded.
+//! Checks that a built page of the book shows its chapter's code blocks in order. The output in
+//! each block that is drawn must be exactly the output that was recorded.
 
 use std::sync::LazyLock;
 
@@ -8,9 +7,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use regex::Regex;
 
-use crate::document::{Action, Block, Chapter, Made, Shown};
+use crate::document::{Action, Block, Chapter, Made, Role, Shown};
 use crate::record::help::{self, Command};
 use crate::record::{ChapterRecord, FileRecord, Files, StepRecord};
+use crate::render::chapter::typed_commands;
 
 /// In a chapter's expected output, this wildcard stands for text that varies. The built page must
 /// show the real output instead of the wildcard.
@@ -36,14 +36,13 @@ pub(crate) fn differing(
     files: &Files,
     html: &str,
 ) -> Vec<String> {
-    if !chapter.header.dialect.is_recorded {
+    if !chapter.is_recorded {
         return Vec::new();
     }
 
-    let blocks = || chapter.blocks.iter();
+    let blocks = || chapter.own_blocks().filter(|block| chapter.redraws(block));
     let steps = |block: &Block| -> &[StepRecord] {
-        let own = record.blocks.iter().find(|one| Some(&one.id) == block.id.as_ref());
-        own.map(|one| one.steps.as_slice()).unwrap_or_default()
+        record.of(block).map(|one| one.steps.as_slice()).unwrap_or_default()
     };
     let wanted: Vec<(&Block, Text)> = blocks()
         .flat_map(|block| {
@@ -97,28 +96,28 @@ fn unlike(wanted: &Text, there: &Text) -> Option<String> {
 
 /// The text that a page must show for a block. `None` for pictures and tables.
 fn wanted(block: &Block, steps: &[StepRecord], files: &Files) -> Option<Text> {
-    let id = block.id.clone().filter(|_| !block.hide);
+    let id = block.key.clone().filter(|_| !block.hide);
     let text = match &block.action {
         Action::Console(console) if block.hide => {
-            let commands = console.steps.iter().filter_map(|step| command(&step.command));
+            let commands = typed_commands(console).filter_map(command);
             commands.collect::<Vec<_>>().join("\n")
         }
         Action::File(shown) if block.hide => {
             format!("copy {} to {}", shown.path, shown.to.as_deref().unwrap_or_default())
         }
-        Action::Event { words, .. } if block.hide => words.clone(),
         _ if block.hide => String::new(),
-        Action::Console(_) => {
+        Action::Console(console) => {
+            let count = console.steps.iter().filter(|step| step.role != Role::Output).count();
             let all =
                 |step: &StepRecord| command(&step.command).into_iter().chain(step.lines.clone());
-            steps.iter().flat_map(all).collect::<Vec<_>>().join("\n")
+            steps.iter().take(count).flat_map(all).collect::<Vec<_>>().join("\n")
         }
         Action::File(shown) => {
             let (place, text) = part(shown, files.get(&shown.path)?);
             return Some(Text { id: None, place, text });
         }
-        Action::NotRun(_) => block.frame.body.join("\n"),
-        Action::Event { .. }
+        Action::NotRun(_)
+        | Action::Event { .. }
         | Action::Picture(_)
         | Action::Topology { .. }
         | Action::Timeline { .. }
@@ -164,7 +163,7 @@ fn part(shown: &Shown, file: &FileRecord) -> (String, String) {
 fn drawn(block: &Block, steps: &[StepRecord], html: &str) -> bool {
     let lines = steps.first().map(|step| step.lines.as_slice()).unwrap_or_default();
     let inside = |end: &str| {
-        let from = html.find(&format!("id=\"{}\"", block.label()))?;
+        let from = html.find(&format!("id=\"{}\"", block.anchor()))?;
         html[from..].split(end).next()
     };
     let marks = |name: &str, begin: &str| {
@@ -237,11 +236,11 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::document::Language;
     use crate::judge::accept::renew;
     use crate::project::{Project, documents, inputs, records};
-    use crate::record::Seen;
-    use crate::render::chapter::{self, Sources};
+    use crate::record::{Line, Seen};
+    use crate::render::chapter::Sources;
+    use crate::render::page;
 
     /// A chapter, its recorded output, the files that it shows, and the page rendered from all
     /// three.
@@ -251,13 +250,11 @@ mod tests {
     /// at the code blocks. The blocks are already HTML, so mdBook would not change them.
     fn built() -> Vec<Built> {
         let project = Project::own().unwrap();
-        let rules = records::rules(&project, Language::One).expect("rules");
         let one = |page: crate::project::Page| {
             let record = records::read(&project, &page.chapter.name).expect("a record or none");
             let files = inputs::files(&project, &page.chapter);
-            let sources = Sources::of(&record, &files, &rules);
-            let html = chapter::page(&page.chapter, &sources);
-            let html = html.unwrap_or_else(|drifts| panic!("{}", drifts[0].report()));
+            let sources = Sources::of(&record, &files);
+            let html = page::tests::built(&page.chapter, &sources);
             (page.chapter, record, files, html)
         };
         documents::all(&project).expect("the book is read").into_iter().map(one).collect()
@@ -311,23 +308,23 @@ mod tests {
 
     #[test]
     fn a_page_may_show_wildcards_that_a_program_printed() {
-        let text = "```console {node=h1 id=a}\n$ ls\n[{{re: [.]}}.]\n```\n";
+        let text = "@run id=a\n```console\n$ ls\n[{{re: [.]}}.]\n```\n";
         let chapter = crate::document::tests::chapter(text).expect("a chapter");
         let (command, lines) = ("ls".to_owned(), vec![WILDCARD.to_owned()]);
+        let real = vec![vec![Line::of(chapter.rules.pieces(WILDCARD, &mut Default::default()))]];
         let step = StepRecord { command, lines, ..StepRecord::default() };
-        let seen = Seen { steps: vec![step], ..Seen::default() };
+        let seen = Seen { steps: vec![step], real, ..Seen::default() };
         let (seen, files) = (BTreeMap::from([(0, seen)]), BTreeMap::new());
         let record = renew::record(&chapter, &seen, &ChapterRecord::default(), &files);
-        let rules = records::rules(&Project::own().unwrap(), Language::One).expect("rules");
-        let sources = Sources::of(&record, &files, &rules);
-        let html = chapter::page(&chapter, &sources).expect("a page");
+        let sources = Sources::of(&record, &files);
+        let html = page::tests::built(&chapter, &sources);
         assert!(html.contains(WILDCARD), "{html}");
         assert_eq!(differing(&chapter, &record, &files, &html), Vec::<String>::new());
     }
 
     #[test]
     fn changed_or_missing_help_is_reported() {
-        let text = "```table {commands node=h1 id=a}\n```\n";
+        let text = "@commands id=a\n";
         let block = &crate::document::tests::chapter(text).expect("a chapter").blocks[0];
         let steps = [StepRecord { lines: help::tests::recorded(), ..StepRecord::default() }];
         let html = crate::render::tables::page("a", &steps[0].lines);

@@ -2,7 +2,7 @@
 //! book.
 
 use crate::commands::trial::Trial;
-use crate::document::Action;
+use crate::document::{Action, At};
 use crate::render::escape;
 
 /// The JUnit message for the code blocks of a book chapter that was skipped. A chapter is skipped
@@ -26,7 +26,7 @@ struct Suite {
 }
 
 impl Suite {
-    fn case(&mut self, chapter: &str, name: &str, seconds: f64, ending: Ending) {
+    fn case(&mut self, chapter: &str, name: &str, at: Option<&At>, seconds: f64, ending: Ending) {
         self.tests += 1;
         let body = match ending {
             Ending::Good => String::new(),
@@ -40,8 +40,11 @@ impl Suite {
                 format!("<skipped message=\"{}\"/>", escaped(&why))
             }
         };
+        let place = at.map(|at| format!(" file=\"{}\" line=\"{}\"", escaped(&at.file), at.line));
         self.cases.push_str(&format!(
-            "    <testcase classname=\"{}\" name=\"{}\" time=\"{seconds:.3}\">{body}</testcase>\n",
+            "    <testcase{} classname=\"{}\" name=\"{}\" time=\"{seconds:.3}\">{body}\
+             </testcase>\n",
+            place.unwrap_or_default(),
             escaped(chapter),
             escaped(name)
         ));
@@ -65,7 +68,7 @@ pub fn junit_of<'a>(
 ) -> String {
     let mut suite = Suite::default();
     for (case, seconds, failure) in cases {
-        suite.case(name, case, seconds, failure.map_or(Ending::Good, Ending::Failed));
+        suite.case(name, case, None, seconds, failure.map_or(Ending::Good, Ending::Failed));
     }
     document([(name, suite)].into_iter())
 }
@@ -107,10 +110,22 @@ fn suite(trial: &Trial) -> Suite {
             _ if trial.known => Ending::Skipped(KNOWN.to_owned()),
             _ => Ending::Skipped(trial.lacking.clone().unwrap_or_else(|| "not reached".into())),
         };
-        suite.case(&chapter.name, &block.label(), seconds, ending);
+        suite.case(
+            &chapter.name,
+            &block.label(),
+            Some(drift.map_or(&block.at, |drift| &drift.at)),
+            seconds,
+            ending,
+        );
     }
     for drift in trial.drifts.iter().filter(|drift| !reported.contains(&drift.label.as_str())) {
-        suite.case(&chapter.name, &drift.label, 0.0, Ending::Failed(drift.report()));
+        suite.case(
+            &chapter.name,
+            &drift.label,
+            Some(&drift.at),
+            0.0,
+            Ending::Failed(drift.report()),
+        );
     }
     suite
 }
@@ -126,10 +141,10 @@ mod tests {
 
     #[test]
     fn junit_has_one_case_for_each_block() {
-        let text = "```console {node=h1 id=a}\n$ one\n1 < 2\n```\n\
-                    ```console {node=h1 id=b}\n$ two\nsame\n```\n\
-                    ```console {norun reason=\"it is \\\"slow\\\"\"}\n$ three\n```\n\
-                    ```console {node=h1 id=d}\n$ four\n```\n";
+        let text = "@run id=a\n```console\n$ one\n1 < 2\n```\n\
+                    @run id=b\n```console\n$ two\nsame\n```\n\
+                    @skip reason=\"it is \\\"slow\\\"\"\n```console\n$ three\n```\n\
+                    @run id=d\n```console\n$ four\n```\n";
         let chapter = chapter(&text.replace("\\\"", "'")).expect("a chapter");
         let page = Page { path: "c.md".into(), chapter };
         let mut trial = Trial::idle(&page);
@@ -146,8 +161,9 @@ mod tests {
         for part in [
             "<testsuites tests=\"4\" failures=\"1\" errors=\"0\" skipped=\"2\">",
             "<testsuite name=\"c\" tests=\"4\" failures=\"1\" errors=\"0\" skipped=\"2\">",
-            "name=\"a\" time=\"0.000\"><failure message=\"drift  c.md:4  block a  on h1",
-            "    4 - 1 &lt; 2\n      + 2 &gt; 1 \\u{1b}[1m\n",
+            "file=\"c.md\" line=\"5\" classname=\"c\" name=\"a\"",
+            "name=\"a\" time=\"0.000\"><failure message=\"drift  c.md:5  block a  on h1",
+            "    5 - 1 &lt; 2\n      + 2 &gt; 1 \\u{1b}[1m\n",
             "name=\"b\" time=\"0.000\"></testcase>",
             "<skipped message=\"it is 'slow'\"/>",
             "name=\"d\" time=\"0.000\"><skipped message=\"not reached\"/>",

@@ -19,7 +19,7 @@ pub use self::junit::junit_of;
 use super::report::{self, note};
 use super::select::Options;
 use super::trial::{self, Trial};
-use crate::document::{self, Chapter, Language, Making, Need};
+use crate::document::{self, Chapter, Making, Need};
 use crate::judge::{Drift, Policy, Stop, size, stale};
 use crate::project::checked::{self, Note};
 use crate::project::provenance::Stamp;
@@ -48,9 +48,6 @@ pub fn run(
     }
     if is_whole_book {
         report::unlisted(project, &documents::all(project)?)?;
-        if project.settings.language == Language::Two {
-            trial::check_any_header(project)?;
-        }
     }
     trial::prepare(project, pages, options)?;
 
@@ -210,7 +207,7 @@ impl<'a> Check<'a> {
 /// How a chapter, its files and its new pictures differ from its record, apart from failed blocks.
 fn outdated(project: &Project, trial: &Trial) -> anyhow::Result<Vec<Drift>> {
     let chapter = &trial.page.chapter;
-    if !chapter.header.dialect.is_recorded {
+    if !chapter.is_recorded {
         return Ok(Vec::new());
     }
 
@@ -219,13 +216,9 @@ fn outdated(project: &Project, trial: &Trial) -> anyhow::Result<Vec<Drift>> {
     if drifts.is_empty() {
         drifts = plain::drifts(project, chapter, record);
     }
-    drifts.extend(stale::secrets(
-        chapter,
-        record,
-        &records::rules(project, chapter.header.language)?,
-    ));
+    drifts.extend(stale::secrets(chapter, record));
     for (index, seen) in &trial.observed.seen {
-        drifts.extend(stale::figure(&chapter.blocks[*index], seen, record));
+        drifts.extend(stale::figure(chapter, &chapter.blocks[*index], seen, record));
     }
     drifts.retain(|drift| trial.drifts.iter().all(|known| known.label != drift.label));
     Ok(drifts)
@@ -251,7 +244,7 @@ fn lacking(page: &Page, machine: &Machine) -> Option<String> {
 fn overall(project: &Project, fired: Option<&BTreeSet<&String>>) -> anyhow::Result<Vec<String>> {
     let mut wrong = Vec::new();
     if let Some(fired) = fired {
-        let rules = records::rules(project, project.settings.language)?;
+        let rules = records::rules(project)?;
         let idle = rules.general().filter(|name| !fired.contains(&(*name).to_owned()));
         wrong.extend(idle.map(|name| {
             format!("redaction rule `{name}` matched nothing; remove it or limit its scope")

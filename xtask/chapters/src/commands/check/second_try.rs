@@ -91,7 +91,7 @@ mod tests {
     use crate::document::tests::chapter;
 
     fn page(name: &str) -> Page {
-        let text = "```console {node=h1 id=a}\n$ one\n1\n```\n";
+        let text = "@run id=a\n```console\n$ one\n1\n```\n";
         let mut chapter = chapter(text).expect("a chapter");
         chapter.name = name.to_owned();
         Page { path: format!("{name}.md"), chapter }

@@ -49,9 +49,8 @@ fn matched(trial: &Trial) -> impl Iterator<Item = &Block> {
 }
 
 /// A book has many pages without a header. Only those with commands count.
-fn lacks_header(chapter: &Chapter) -> bool {
-    chapter.header.making == Making::Nothing
-        && (chapter.header.dialect.has_marks || !chapter.skipped.is_empty())
+fn lacks_header(project: &Project, chapter: &Chapter) -> bool {
+    chapter.header.making == Making::Nothing && (!project.is_book() || !chapter.skipped.is_empty())
 }
 
 /// Whether a block must print some text. `None` if readers see no commands in it.
@@ -96,7 +95,8 @@ pub(crate) fn print(
     let blocks = || all.iter().flat_map(|one| &one.page.chapter.blocks);
     let hidden = blocks().filter(|block| block.hide).count();
     let chapters = || all.iter().map(|one| &one.page.chapter);
-    let (without_header, others): (Vec<_>, Vec<_>) = chapters().partition(|it| lacks_header(it));
+    let (without_header, others): (Vec<_>, Vec<_>) =
+        chapters().partition(|it| lacks_header(project, it));
     let skipped = || others.iter().flat_map(|chapter| &chapter.skipped);
     let marked = blocks().filter(|block| matches!(block.action, Action::NotRun(_)));
     let not_run = marked.count() + skipped().count();
@@ -160,16 +160,11 @@ pub(crate) fn print(
     let start = format!("{wrong} of {total} blocks drifted");
     let ran = format!("{compared} compared, {exit_only} only by exit code");
     let took = took.as_secs_f64();
-    if chapters().any(|chapter| chapter.header.dialect.has_marks) {
-        // Readers do not see a hidden step, so it proves nothing about the page.
-        let unseen = all.iter().flat_map(self::matched).filter(|block| block.hide).count();
-        let (matched, hidden) = (matched - unseen, some(hidden, "hidden"));
-        let rest = format!("{ran}{hidden}, {not_run} not run{pages}{known}");
-        println!("{start}, {matched} matched in {took:.0} s{other}{absent}, {rest}");
-    } else {
-        let rest = format!("{not_run} not run{pages}{other}{known}{absent}");
-        println!("{start}, {matched} matched, {ran}, {hidden} hidden, {rest}, {took:.0} s");
-    }
+    // Readers do not see a hidden step, so it proves nothing about the page.
+    let unseen = all.iter().flat_map(self::matched).filter(|block| block.hide).count();
+    let (matched, hidden) = (matched - unseen, some(hidden, "hidden"));
+    let rest = format!("{ran}{hidden}, {not_run} not run{pages}{known}");
+    println!("{start}, {matched} matched in {took:.0} s{other}{absent}, {rest}");
     drifted.is_empty()
 }
 
@@ -183,9 +178,9 @@ mod tests {
 
     #[test]
     fn a_block_with_several_differences_counts_once() {
-        let text = "```console {node=h1 id=a}\n$ one\n```\n\n\
-                    ```console {node=h1 id=b}\n$ two\n```\n\n\
-                    ```yaml {file=x.yaml node=h1 to=/x}\n```\n";
+        let text = "@run id=a\n```console\n$ one\n```\n\n\
+                    @run id=b\n```console\n$ two\n```\n\n\
+                    @file=x.yaml node=h1 to=/x\n```yaml\n```\n";
         let page = Page { path: "c.md".into(), chapter: chapter(text).expect("a chapter") };
         let at = |index: usize| page.chapter.blocks[index].at.clone();
         let drift = |at, label: String| Drift {

@@ -274,12 +274,22 @@ fn absolute(name: &str) -> String {
 
 /// The file that the title of a block names, or its first line, as in `# redis.conf`.
 pub(super) fn label(part: &Part) -> Option<String> {
-    static TITLE: LazyLock<Regex> = LazyLock::new(|| regex(r#"title="([^"]+)""#));
-    let title = TITLE.captures(&part.info).and_then(|found| found.get(1));
     let comment = part.frame.body.first().and_then(|line| line.strip_prefix("# "));
-    let name = title.map(|title| title.as_str()).or(part.option("caption")).or(comment)?.trim();
+    let name = part.title().or(comment)?.trim();
     let is_file = has_ending(name) || name.starts_with("/etc/");
     (is_file && is_plain(name)).then(|| name.to_owned())
+}
+
+/// Whether a block starts with a comment such as `# /etc/redis.conf on db` or `# File: a.conf`.
+pub(super) fn begins_with_path(part: &Part) -> bool {
+    let first = part.frame.body.iter().find(|line| !line.trim().is_empty());
+    let Some(comment) = first.and_then(|line| line.trim().strip_prefix('#')) else { return false };
+    let is_filler = |word: &&str| {
+        word.ends_with(':') && !word.contains(['/', '.']) || has_word(word, "in file")
+    };
+    let word = comment.split_whitespace().find(|word| !is_filler(word)).unwrap_or_default();
+    let word = word.trim_matches(['`', ':', ',']);
+    word.starts_with(['/', '~']) || has_ending(word)
 }
 
 /// The file that the last command of a block opens in an editor.

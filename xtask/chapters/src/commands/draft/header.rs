@@ -42,7 +42,6 @@ pub(super) fn keys(page: &Page<'_>, machines: &Machines, marks: &[Proposal]) -> 
     let mut keys = toml::Table::new();
     let mut set = |key: &str, value: toml::Value| keys.insert(key.to_owned(), value);
     set("nodes", machines.names.clone().into());
-    set("strict", true.into());
     if has_ssh {
         set("ssh", true.into());
         packages.retain(|package| !lab::SSH_PACKAGES.contains(&package.as_str()));

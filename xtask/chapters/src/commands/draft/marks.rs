@@ -24,7 +24,7 @@ use super::prose::{self, has_word, regex};
 use super::scan::{Code, Page};
 use super::site::Site;
 use crate::document::databases::{Database, ends_statement};
-use crate::document::marks::{comments, sessions};
+use crate::document::marks::{comments, editors, sessions};
 use crate::document::markup::{self, FOR_CLIENTS, NamedPrompt};
 use crate::document::syntax::{self, Command};
 use crate::document::values::placeholders;
@@ -210,15 +210,6 @@ fn is_output(code: &Code) -> bool {
             || ((is_labelled || is_data) && is_announced))
 }
 
-/// Whether a transcript shows that a command fails.
-fn shows_error(step: &Step) -> bool {
-    static ERROR: LazyLock<Regex> = LazyLock::new(|| {
-        let causes = "No such file or directory|Permission denied|command not found";
-        Regex::new(&format!(r"^(?:\S+: )?(?i:error|fatal)\b|: (?:{causes})$")).expect("a constant")
-    });
-    step.role == Role::Command && step.expected.iter().any(|line| ERROR.is_match(line))
-}
-
 /// Goes through the blocks in their order.
 struct Author<'m> {
     page: &'m Page<'m>,
@@ -284,6 +275,13 @@ impl Author<'_> {
         }
         if let Some(session) = code.session.as_ref().filter(|session| session.is_implied) {
             return self.dialogue(code, session).stopping(code, "it is a dialogue");
+        }
+
+        let first = Command::of(&markup::first_command(&code.part.frame.body));
+        if code.commands.is_none()
+            && first.calls().any(|words| editors::edited_file(words).is_some())
+        {
+            return Proposal::skip("it is interactive");
         }
 
         match &code.commands {
@@ -396,8 +394,6 @@ impl Author<'_> {
         if let Some(name) = &server {
             self.servers += 1;
             words.push(format!("bg={name}-{}", self.servers));
-        } else if steps.iter().any(shows_error) {
-            words.push("exit=any".to_owned());
         }
 
         let mut proposal = self.placed_commands(code, steps, &words);

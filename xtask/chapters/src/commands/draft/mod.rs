@@ -7,6 +7,7 @@ mod header;
 mod machines;
 mod marks;
 mod network;
+mod own_programs;
 mod programs;
 mod prose;
 mod scan;
@@ -28,7 +29,7 @@ use crate::document::marks::comments;
 use crate::document::marks::shared::Shared;
 use crate::document::source::Read;
 use crate::document::{self, Edit, Problem, Source, edit, markup, printable, problem};
-use crate::project::Project;
+use crate::project::{Project, git};
 
 /// The arguments of `draft`.
 #[derive(Clone, Debug, clap::Args)]
@@ -47,7 +48,12 @@ type Texts = BTreeMap<String, String>;
 /// Runs the command.
 pub fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
     let mut old = Texts::new();
+    let is_ignored = |path: &str| git::is_ignored(&project.root().join(path));
     for path in project.page_files() {
+        if is_ignored(path) {
+            eprintln!("left out: git ignores {}", printable(path));
+            continue;
+        }
         match project.read(path).with_context(|| format!("cannot read {path}")) {
             Ok(text) => drop(old.insert(path.to_owned(), text)),
             Err(error) if project.page_files().count() == 1 => return Err(error),
@@ -55,7 +61,8 @@ pub fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
         }
     }
 
-    let site = Site::find(project, &args.paths);
+    let mut site = Site::find(project, &args.paths);
+    site.settings = site.settings.filter(|path| !is_ignored(path));
     let Drafted { new, questions } =
         drafted(&old, site, &|path| project.read(path), args.write).map_err(problem::error)?;
     for (path, text) in &new {
@@ -115,6 +122,9 @@ fn drafted(
     let mut pages = Vec::new();
     for (path, text) in texts {
         let source = Source::of(path, text);
+        if let Some(problem) = document::braces::refusal(&source) {
+            return Err(vec![problem]);
+        }
         let shared = Shared::of(path, read)?;
         site.learn(&source, &shared);
         pages.push((path, source, shared));
@@ -233,8 +243,7 @@ impl Draft<'_> {
             let [open, close] = comments::signs(self.path);
             let keys = key_lines(keys);
             let mut lines = vec![format!("{open} {} {close}", keys.join(", "))];
-            // In an mdBook, a header of one line at the top would make the page a chapter.
-            if lines[0].len() > 100 || (site.is_mdbook && header_line == 0) {
+            if lines[0].len() > 100 {
                 lines = [vec![open.to_owned()], keys, vec![close.to_owned()]].concat();
             }
 
@@ -251,7 +260,7 @@ impl Draft<'_> {
 /// One line of TOML for each key, the most important ones first.
 fn key_lines(keys: &toml::Table) -> Vec<String> {
     const ORDER: &str =
-        "nodes strict packages programs systemd ssh net_admin command_timeout timeout hosts values";
+        "nodes packages programs systemd ssh net_admin command_timeout timeout hosts values";
     ORDER.split(' ').filter_map(|key| Some(format!("{key} = {}", inline(keys.get(key)?)))).collect()
 }
 

@@ -5,11 +5,12 @@ use std::sync::LazyLock;
 use regex::Regex;
 
 use super::clients::Session;
+use super::own_programs::OwnPrograms;
 use super::{files, prose, shape};
+use crate::document::header::FenceKind;
 use crate::document::marks::steps::{self, Prompt};
 use crate::document::marks::{after_front_matter, comments, is_mark, own_text};
 use crate::document::markup::{self, Part, margin};
-use crate::document::own_programs::OwnPrograms;
 use crate::document::{Header, Role, Source, Step};
 
 /// What a draft needs to know of a page.
@@ -135,6 +136,7 @@ pub(super) fn page<'s>(source: &'s Source, own: &OwnPrograms, shared: &toml::Tab
     let mut line = page.start;
     while line < lines.len() {
         if let Some(part) = Part::fence(lines, line).or_else(|| indented(source, line, own)) {
+            let part = part.declared_by(page.header.as_ref().unwrap_or(&page.defaults));
             let first_line = line;
             line = part.span.1;
             let prompt = own_prompt(&part);
@@ -146,6 +148,7 @@ pub(super) fn page<'s>(source: &'s Source, own: &OwnPrograms, shared: &toml::Tab
             let session = Session::of(&part.frame.body, is_transcript).filter(|_| prompt.is_none());
             let has_prompts = is_transcript || prompt.is_some();
             let introduction = prose::last_paragraph(&prose);
+            let is_declared_text = part.declared.is_some_and(|kind| kind != FenceKind::Run);
             page.codes.push(Code {
                 commands: commands(&part, prompt, session.as_ref())
                     .filter(|steps| has_prompts || is_script(&part, steps, &introduction, own)),
@@ -153,7 +156,7 @@ pub(super) fn page<'s>(source: &'s Source, own: &OwnPrograms, shared: &toml::Tab
                 first_line,
                 session,
                 has_expectation: false,
-                has_mark: std::mem::take(&mut has_mark),
+                has_mark: std::mem::take(&mut has_mark) || is_declared_text,
                 heading: heading.take(),
                 prose: std::mem::take(&mut prose),
                 has_prompts,
@@ -176,7 +179,7 @@ pub(super) fn page<'s>(source: &'s Source, own: &OwnPrograms, shared: &toml::Tab
             (heading, prose) =
                 (Some(lines[line].trim_matches(['#', ' ']).to_owned()), String::new());
         } else if let Some(other) = comments::indented_code(lines, line)
-            && !other.frame.body.iter().any(|text| crate::document::plain::is_fence(text))
+            && !other.frame.body.iter().any(|text| markup::is_fence(text))
         {
             // Such text is no sentence that leads to a block.
             line = other.span.1;
@@ -190,7 +193,7 @@ pub(super) fn page<'s>(source: &'s Source, own: &OwnPrograms, shared: &toml::Tab
 
 /// A wrong header counts as one with a single node. A check reports it.
 fn header(keys: &str, source: &Source, shared: &toml::Table) -> Header {
-    use crate::document::header::{Language, idle, keys_of_page, of_table};
+    use crate::document::header::{idle, keys_of_page, of_table};
     let at = source.at(0);
     let header = keys_of_page(keys, &at).and_then(|mut table| {
         table.remove("after");
@@ -199,7 +202,7 @@ fn header(keys: &str, source: &Source, shared: &toml::Table) -> Header {
         }
         of_table(&table, &at)
     });
-    header.unwrap_or_else(|_| idle(Language::Two))
+    header.unwrap_or_else(|_| idle())
 }
 
 /// The indented code that starts at this line, after an empty one.
@@ -214,7 +217,7 @@ fn indented(source: &Source, line: usize, own: &OwnPrograms) -> Option<Part> {
     // MDX indents the text of its components, and an unknown sort of tab may hold fences.
     let may_be_text = source.at(line).file.ends_with(".mdx")
         || Part::comment(lines, line).is_some_and(|(_, is_alone)| is_alone)
-        || code.frame.body.iter().any(|text| crate::document::plain::is_fence(text));
+        || code.frame.body.iter().any(|text| markup::is_fence(text));
     (has_commands || !may_be_text).then_some(code)
 }
 
@@ -253,10 +256,11 @@ fn commands(part: &Part, prompt: Option<&str>, session: Option<&Session>) -> Opt
 fn is_script(part: &Part, steps: &Steps, introduction: &str, own: &OwnPrograms) -> bool {
     let Ok(steps) = steps else { return false };
     let is_file = part.frame.body.first().is_some_and(|line| line.starts_with("#!"))
+        || files::begins_with_path(part)
         || files::label(part).is_some_and(|_| !markup::looks_like_command(&steps[0].command));
     // A prompt such as `web# ` has only a name.
     let has_prompts = matches!(Prompt::of(part, None, &|_| true), Prompt::Named(_));
-    let may_be_script = part.names_shell() || part.is_bare() || part.language() == "cli";
+    let may_be_script = part.names_shell() || part.is_bare() || !part.is_data();
     !is_file
         && may_be_script
         && part.option("output-only").is_none()

@@ -5,9 +5,9 @@ use std::sync::LazyLock;
 
 use regex::Regex;
 
+use super::own_programs::OwnPrograms;
 use super::programs;
 use super::prose::{self, has_word, regex};
-use crate::document::own_programs::OwnPrograms;
 use crate::document::syntax::{self, Command};
 use crate::document::{Step, markup};
 

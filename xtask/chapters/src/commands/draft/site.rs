@@ -7,10 +7,10 @@ use std::sync::LazyLock;
 
 use regex::Regex;
 
+use super::own_programs::{OwnPrograms, belongs_to};
 use super::{Draft, key_lines, programs, scan};
 use crate::document::marks::relative;
 use crate::document::marks::shared::{self, Shared};
-use crate::document::own_programs::{OwnPrograms, belongs_to};
 use crate::document::source::beside;
 use crate::document::syntax::{self, Command};
 use crate::document::{Source, markup};
@@ -27,7 +27,6 @@ const DEPTH_MAX: usize = 4;
 #[derive(Default)]
 pub(super) struct Site {
     pub(super) programs: OwnPrograms,
-    pub(super) is_mdbook: bool,
     /// Whether a fence stays in the paragraph that it touches, as with MkDocs' `superfences`.
     pub(super) has_inline_fences: bool,
     /// Where new shared settings go. `None` if they could change a page that runs already.
@@ -67,7 +66,6 @@ impl Site {
                     // mdBook would publish a file among its sources.
                     site.settings = first.join("SUMMARY.md").is_file().then(|| path(shared::FILE));
                 }
-                site.is_mdbook |= manifest == "book.toml";
             }
             for directory in BUILDS {
                 let full = project.limit().resolve(&project.root().join(path(directory)));

@@ -50,32 +50,29 @@ fn draft_follows_prompts_comments_and_instructions() {
     for (text, expected) in [
         (
             "```console|root@web:~# apt install -y nginx|```|```|root@db.test:~# psql -l|```",
-            r#"nodes = ["web", "db"] strict = true packages = ["nginx", "postgresql"] hosts = {
+            r#"nodes = ["web", "db"] packages = ["nginx", "postgresql"] hosts = {
             "db.test" = "db" }; skip reason="the header installs the packages"; run;"#,
         ),
         (
             "On each node, run:|```sh|etcd --peer <node2-ip>|```|Then, on node 1:|```sh|a|```",
-            r#"nodes = ["node1", "node2"] strict = true packages = ["etcd-server"] values = {
+            r#"nodes = ["node1", "node2"] packages = ["etcd-server"] values = {
             "<node2-ip>" = "${node2.address}" }; run node=all bg=etcd-1;
             skip reason="must this block wait for the server? (run node=node1)";"#,
         ),
         (
             "```|up: [mq@node2,mq@node1] 2001:db8::1|```|```sh|# on mq2|a|```|```sh|# on mq1|b|```",
-            r#"nodes = ["mq1", "mq2"], strict = true;
+            r#"nodes = ["mq1", "mq2"];
             skip reason="what should a check do with this block?"; run split; run split;"#,
         ),
-        (
-            "```sh|# on web|a|# on db|b|# on error|c|```",
-            r#"nodes = ["web", "db"], strict = true; run split;"#,
-        ),
+        ("```sh|# on web|a|# on db|b|# on error|c|```", r#"nodes = ["web", "db"]; run split;"#),
         (
             "On the primary (10.0.0.5):||    # ls a||On the standby, add to `/etc/a`:|```|b|```",
-            r#"nodes = ["primary", "standby"], strict = true, hosts = { "10.0.0.5" = "primary" };
+            r#"nodes = ["primary", "standby"], hosts = { "10.0.0.5" = "primary" };
             run node=primary prompt='# '; file to=/etc/a append node=standby;"#,
         ),
         (
             "On db1:|```sh|a|```|The shop now runs on db2.|```|ls|```",
-            r#"nodes = ["db1", "db2"], strict = true; run node=db1;
+            r#"nodes = ["db1", "db2"]; run node=db1;
             skip reason="which node is this block for?";"#,
         ),
     ] {
@@ -84,11 +81,15 @@ fn draft_follows_prompts_comments_and_instructions() {
 }
 
 #[test]
-fn draft_finds_sessions_errors_and_outputs() {
+fn draft_finds_sessions_and_outputs() {
     for (text, expected) in [
         ("Start `calc -q`.|```|calc> 1|1|```", "run into='calc -q' prompt='calc> ';"),
         ("```sh|$ calc|calc> 1|```|```|calc> 2|```", "run prompt='calc> '; run prompt='calc> ';"),
-        ("```sh|$ cat a|cat: a: Permission denied|$ ls|```", "run exit=any;"),
+        ("```command|sudo mkdir /a|```", "run;"),
+        (
+            "Edit the file `/etc/a`:|```command|sudo nano /etc/a|```",
+            "skip reason=\"it is interactive\";",
+        ),
         ("```sh|shop list|```|It prints:|```|tea|```|```|ls tea|```", "output; run;"),
         ("```sh|shop [OPTIONS]|```", "skip reason=\"it only shows the syntax\";"),
         ("```sh|curl -O https://get.shop.io/a|```", "skip reason=\"it needs the internet\";"),
@@ -137,6 +138,7 @@ fn configuration_never_runs_as_a_command() {
         "server:|  port: 80",
         "listen 80;",
         "ls -a|Total: 4",
+        "# /etc/redis.conf on primary|port 6380|appendonly yes",
     ] {
         for language in ["", "bash"] {
             let marks = marks_for_one_node(&format!("```{language}|{body}|```"));
@@ -266,7 +268,7 @@ fn comments_stand_where_they_change_no_built_page() {
                 .replace('|', end)
                 .replace('_', "")
                 .replace('M', "<!-- quorate: run -->")
-                .replace('H', "<!-- quorate: nodes = [\"node1\"], strict = true -->");
+                .replace('H', "<!-- quorate: nodes = [\"node1\"] -->");
             assert_eq!(drafted("p.md", &Vec::from_iter(old).join(end)), expected);
         }
     }
@@ -282,7 +284,7 @@ fn keys_that_all_pages_have_go_into_one_file() {
     site.programs.add_package("shop");
 
     let new = super::drafted(&texts, site, &no_file, false).unwrap().new;
-    assert!(new["d/.quorate-book.toml"].ends_with("\nstrict = true\npackages = [\"shop\"]\n"));
+    assert!(new["d/.quorate-book.toml"].ends_with("\npackages = [\"shop\"]\n"));
     assert!(new["d/e/b.md"].starts_with("<!-- quorate: nodes = [\"node1\"] -->\n"));
 
     let read = |path: &str| new.get(path).cloned().map_or_else(|| no_file(path), Ok);

@@ -85,7 +85,7 @@ impl Book {
         let listed = |page: &Page| Listed {
             path: page.path.clone(),
             part: parts.get(&page.path).cloned(),
-            title: prose::title(&tour::lines(&self.project, page)).unwrap_or(page.path.clone()),
+            title: prose::title(&page.chapter.prose()).unwrap_or(page.path.clone()),
         };
         self.pages.iter().map(listed).collect()
     }

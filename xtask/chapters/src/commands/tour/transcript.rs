@@ -15,19 +15,12 @@ const LINES_MAX: usize = 1_000;
 const BYTES_MAX: usize = 128 * 1024;
 const CUT: &str = "The rest of this output is not shown, because it is too long.";
 
-/// The rules that hide the secrets in the output of a block.
-pub(super) struct Secrets {
-    pub(super) rules: Arc<Rules>,
-    pub(super) chapter: String,
-    pub(super) block: String,
-}
-
 /// The output of one run of a job.
 pub(super) struct Transcript {
     job: Job,
     reports: Sender<Report>,
     /// `None` for a typed command, whose reader may have asked for a token.
-    secrets: Option<Secrets>,
+    secrets: Option<Rules>,
     has_several_nodes: bool,
     /// The words that only the reader's edits can have brought into the output.
     edited_words: OnceLock<BTreeSet<String>>,
@@ -53,7 +46,7 @@ impl Transcript {
         job: Job,
         reports: Sender<Report>,
         nodes: usize,
-        secrets: Option<Secrets>,
+        secrets: Option<Rules>,
     ) -> Arc<Transcript> {
         Arc::new(Transcript {
             job,
@@ -128,8 +121,8 @@ impl Audience for Transcript {
             self.add(&mut attempt, Line::Label(format!("{node}:")));
         }
         let mut text = colour::plain(text);
-        if let Some(Secrets { rules, chapter, block }) = &self.secrets {
-            text = rules.shown(&text, &[chapter, block]);
+        if let Some(rules) = &self.secrets {
+            text = rules.shown(&text);
         }
         attempt.shows_edit |=
             self.edited_words.get().is_some_and(|it| !it.is_disjoint(&words(&text)));
@@ -164,7 +157,7 @@ mod tests {
     use super::*;
     use crate::commands::tour::protocol::Mark;
 
-    fn reports(nodes: usize, secrets: Option<Secrets>, work: impl Fn(&Transcript)) -> Vec<Report> {
+    fn reports(nodes: usize, secrets: Option<Rules>, work: impl Fn(&Transcript)) -> Vec<Report> {
         let (sender, reports) = mpsc::channel();
         work(&Transcript::new(Job::Typed, sender, nodes, secrets));
         reports.iter().collect()
@@ -216,8 +209,7 @@ mod tests {
     #[test]
     fn line_gets_its_node_and_loses_its_secret() {
         let rule = "[[rule]]\nname = 'key'\nstem = 'KEY'\nregex = '(k-[0-9]+)'\nhide = true\n";
-        let rules = Arc::new(Rules::parse(rule).unwrap());
-        let secrets = Secrets { rules, chapter: "a".into(), block: "b".into() };
+        let secrets = Rules::parse(rule).unwrap();
         let all = reports(2, Some(secrets), |it| it.line("h2", "use k-\u{1b}[1m42"));
         let wanted = [Line::Label("h2:".into()), output("use [KEY]")];
         assert_eq!(all, wanted.map(|line| Report::Printed(Job::Typed, line)));

@@ -6,7 +6,7 @@ use super::NO_HEADER;
 use super::shared::Shared;
 use crate::document::markup::Part;
 use crate::document::source::{self, Read};
-use crate::document::{At, Dialect, Header, Problem, Source, header};
+use crate::document::{At, Header, Problem, Rules, Source, header};
 
 /// The most pages that may run before one.
 const EARLIER_MAX: usize = 16;
@@ -25,17 +25,26 @@ pub(super) struct Chain {
     pub(super) links: Vec<Link>,
     /// The script of the shared settings.
     pub(super) setup: Option<Part>,
+    pub(super) rules: Rules,
 }
 
 /// The keys of a header, and where it stands.
 type Keys = (toml::Table, At);
 
 /// Returns the pages in the order in which they run. The source starts with the page at `path`.
-pub(super) fn load(path: &str, text: &str, read: Read<'_>) -> Result<Chain, Vec<Problem>> {
+/// It has the shared settings of a page at `place`.
+pub(super) fn load(
+    path: &str,
+    place: &str,
+    text: &str,
+    read: Read<'_>,
+) -> Result<Chain, Vec<Problem>> {
     let mut source = Source::of(path, text);
+    let shared = Shared::of(place, read)?;
+    let rules = shared.rules.clone();
     let Some(keys) = keys_of(&source)? else {
-        let lines = 0..source.lines.len();
-        return Ok(Chain { source, links: vec![Link { lines, header: None }], setup: None });
+        let links = vec![Link { lines: 0..source.lines.len(), header: None }];
+        return Ok(Chain { source, links, setup: None, rules });
     };
     let mut pages = vec![(0..source.lines.len(), keys)];
     while let Some((_, (table, at))) = pages.last_mut()
@@ -57,7 +66,6 @@ pub(super) fn load(path: &str, text: &str, read: Read<'_>) -> Result<Chain, Vec<
         source.origins.extend(earlier.origins);
     }
 
-    let shared = Shared::of(path, read)?;
     let mut keys = shared.keys.clone();
     for (_, (own, _)) in &pages {
         let excluded = header::excluded_by(own);
@@ -72,13 +80,10 @@ pub(super) fn load(path: &str, text: &str, read: Read<'_>) -> Result<Chain, Vec<
         inherit(&mut keys, own, &relative(path, &at.file));
         let header = header::of_table(&keys, &at)?;
         time += header.timeout;
-        links.push(Link {
-            lines,
-            header: Some(Header { dialect: Dialect::PAGE, timeout: time, ..header }),
-        });
+        links.push(Link { lines, header: Some(Header { timeout: time, ..header }) });
     }
     let setup = shared.append_setup(&mut source);
-    Ok(Chain { source, links, setup })
+    Ok(Chain { source, links, setup, rules })
 }
 
 /// The path of `other`, seen from the directory of `page`.
@@ -116,8 +121,11 @@ pub(super) fn inherit(keys: &mut toml::Table, own: toml::Table, page: &str) {
     }
 }
 
-/// The keys in the first comment of this program, unless it is a mark.
+/// The keys in the first comment of this program, unless it is a mark. Refuses old braces.
 pub(crate) fn keys_of(source: &Source) -> Result<Option<Keys>, Vec<Problem>> {
+    if let Some(problem) = crate::document::braces::refusal(source) {
+        return Err(vec![problem]);
+    }
     let mut line = super::after_front_matter(&source.lines);
     while line < source.lines.len() {
         if let Some(code) = Part::fence(&source.lines, line) {

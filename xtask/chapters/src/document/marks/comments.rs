@@ -10,7 +10,7 @@ use std::sync::LazyLock;
 use regex::Regex;
 
 use crate::document::markup::{Part, indentation, margin, width};
-use crate::document::{Edit, Layout, Source};
+use crate::document::{Chapter, Edit, Layout, Source};
 
 /// These would close a comment, or make a site generator act inside it.
 const ACTIVE: [&str; 10] = ["-->", "--!>", "<!--", "*/", "{{", "{%", "{#", "```", "~~~", "-8<-"];
@@ -123,7 +123,7 @@ fn stands_alone(lines: &[String], first: usize) -> bool {
 }
 
 /// Whether a line is certainly part of a paragraph outside any list.
-fn is_prose(line: &str) -> bool {
+pub(super) fn is_prose(line: &str) -> bool {
     let starts_sentence = line.starts_with(|c: char| c.is_alphanumeric() || "*_(`".contains(c));
     starts_sentence
         && margin(line).0.is_empty()
@@ -204,10 +204,14 @@ impl Expectation {
     }
 
     /// The lines of the comment, after this margin.
-    pub(crate) fn written(&self, path: &str, margin: &str) -> Vec<String> {
+    pub(crate) fn written(&self, path: &str, margin: &str, is_for_mdbook: bool) -> Vec<String> {
         let [open, close] = signs(path);
         let start = format!("{margin}{open} expect {}", self.words).trim_end().to_owned();
-        let is_active = |line: &String| ACTIVE.iter().any(|signs| line.contains(signs));
+        // The generators of other pages may act on any `{{`, but mdBook only on its directives.
+        let is_active = |line: &String| {
+            let line = if is_for_mdbook { line.replace("{{re:", "") } else { line.clone() };
+            ACTIVE.iter().any(|signs| line.contains(signs))
+        };
         let needs_list =
             !margin.is_empty() || self.lines.is_empty() || self.lines.iter().any(is_active);
         if self.layout == Layout::Hidden && !needs_list {
@@ -228,7 +232,8 @@ impl Expectation {
     }
 
     /// Puts the comment after the code in the lines from `first` to `last`.
-    pub(crate) fn after(&self, source: &Source, first: usize, last: usize) -> Edit {
+    pub(crate) fn after(&self, chapter: &Chapter, first: usize, last: usize) -> Edit {
+        let source = &chapter.source;
         let mut at = source.at(last);
         let mut own = margin_for(&source.lines, first);
         let below = &source.lines[last + 1..];
@@ -239,7 +244,7 @@ impl Expectation {
         let is_alone = stands_alone(&source.lines, first) && !is_touched;
 
         let mut lines = Vec::new();
-        if own.is_empty() {
+        if own.is_empty() && !chapter.is_recorded {
             // MkDocs may keep the text that touches a fence in one paragraph with it, and continue
             // a list after it.
             let prose = below.iter().take_while(|line| is_prose(line)).count();
@@ -253,13 +258,13 @@ impl Expectation {
             } else if below.get(prose).is_none_or(|next| is_empty(next)) {
                 at.line += prose;
             }
-        } else if is_alone {
+        } else if is_alone && !own.is_empty() {
             lines.push(own.trim_end().to_owned());
         } else if content_column(&source.lines, first) > 0 && width(&own) < 4 {
             own = format!("{own:4}");
         }
 
-        lines.extend(self.written(&at.file, &own));
+        lines.extend(self.written(&at.file, &own, chapter.is_recorded));
         at.line += 1;
         Edit { at, remove: 0, lines }
     }

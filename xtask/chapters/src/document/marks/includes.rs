@@ -55,7 +55,7 @@ pub(super) fn commands(path: &str, line: &str, read: Read<'_>) -> Vec<String> {
     let mut at = 0;
     while at < lines.len() {
         if let Some(code) = Part::fence(&lines, at) {
-            if code.looks_runnable() {
+            if !code.is_data() {
                 commands.push(markup::first_command(&code.frame.body));
             }
             at = code.span.1;
@@ -67,6 +67,14 @@ pub(super) fn commands(path: &str, line: &str, read: Read<'_>) -> Vec<String> {
     commands
 }
 
+/// Whether a listing lets the site generator include its file.
+pub(crate) fn includes_file(source: &Source, block: &Block, shown: &Shown) -> bool {
+    // Each generator starts its paths at another directory, so only the names can be compared.
+    let is_same_name = |path: &str| path.rsplit('/').next() == shown.path.rsplit('/').next();
+    let written = &source.lines[block.span.0..=block.span.1];
+    written.iter().any(|line| target(line).is_some_and(is_same_name))
+}
+
 /// Fails unless a block of a page shows the file with this `text`, as a copy or by including it.
 pub(crate) fn check_listing(
     source: &Source,
@@ -74,10 +82,7 @@ pub(crate) fn check_listing(
     shown: &Shown,
     text: &str,
 ) -> anyhow::Result<()> {
-    // Each generator starts its paths at another directory, so only the names can be compared.
-    let is_same_name = |path: &str| path.rsplit('/').next() == shown.path.rsplit('/').next();
-    let written = &source.lines[block.span.0..=block.span.1];
-    if written.iter().any(|line| target(line).is_some_and(is_same_name)) {
+    if includes_file(source, block, shown) {
         return Ok(());
     }
 

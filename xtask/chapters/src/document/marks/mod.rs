@@ -4,6 +4,7 @@ mod chain;
 pub(crate) mod comments;
 pub(crate) mod editors;
 pub(crate) mod includes;
+pub(crate) mod patterns;
 pub(crate) mod places;
 pub(crate) mod sessions;
 pub(crate) mod shared;
@@ -22,31 +23,42 @@ use self::steps::Prompt;
 use super::attributes::{self, Attribute};
 use super::block::{Client, Failure, InPage, Skipped};
 use super::databases::{self, Database};
-use super::markup::{self, Part, is_remark, margin, starts_commands};
-use super::own_programs::OwnPrograms;
-use super::source::{self, Read};
+use super::header::FenceKind;
+use super::markup::{self, Part, is_fence, is_remark, margin, starts_commands};
+use super::source::Read;
 use super::syntax::{Command, Login};
 use super::{
-    Action, At, Block, Chapter, Dialect, Finding, Header, Language, Layout, Making, Match, Mode,
-    Pattern, Place, Problem, Reader, Role, Source, Step, digest, header, sequence,
+    Action, At, Block, Chapter, Finding, Header, Layout, Made, Making, Match, Mode, Need,
+    ONLY_PLAIN, Pattern, Place, Problem, Reader, Role, Rules, Source, Step, digest, header,
+    sequence,
 };
 
-/// Each mark with its words.
-pub(super) const MARKS: [(&str, &str); 10] = [
+/// Each mark with its words. Those from `topology` on, and the word `host`, need quorate's nodes.
+pub(crate) const MARKS: [(&str, &str); 16] = [
     (
         "run",
         "node exit eventually every timeout match stderr capture bg prompt vary user split into \
-         lenient http wait session tty",
+         lenient http wait session tty id hide host",
     ),
     ("output", "match vary"),
     ("expect", "match vary"),
-    ("file", "file to node mode owner append replace lines hide"),
-    ("picture", "node caption"),
+    ("file", "file to node mode owner append replace lines hide id"),
+    ("picture", "node caption id"),
     ("provenance", ""),
-    ("skip", "reason"),
-    ("setup", "node exit eventually every timeout stderr capture bg user lenient http wait tty"),
+    ("skip", "reason id"),
+    (
+        "setup",
+        "node exit eventually every timeout match stderr capture bg vary user lenient http wait \
+         tty id host",
+    ),
     ("event", "event"),
-    ("stop", "stop signal exit timeout"),
+    ("stop", "stop signal exit timeout match node capture lenient id hide"),
+    ("topology", "node caption id"),
+    ("timeline", "node caption id"),
+    ("recording", "from to of caption id"),
+    ("commands", "node caption id"),
+    ("schema", "schema node caption id"),
+    ("graph", "graph node caption id"),
 ];
 
 const NO_SHELL_BLOCK: &str = "it is no fenced shell block";
@@ -57,95 +69,80 @@ const INCLUDED: &str = "it is included from another file";
 pub(crate) const NO_HEADER: &str = "the page has no header; add `<!-- quorate: nodes = 1 -->` \
     before its first mark and shell block, or let `draft` propose the comments";
 
-/// Reads a page, with the pages that run before it. A page without a header has no blocks.
-pub(crate) fn read(path: &str, text: &str, read: Read<'_>) -> Result<Chapter, Vec<Problem>> {
-    let chain::Chain { source, links, setup } = chain::load(path, text, read)?;
-    let idle = Header { dialect: Dialect::PAGE, ..header::idle(Language::Two) };
+/// Reads a page, with the pages that run before it. A page without a header runs nothing.
+pub fn read(path: &str, text: &str, read: Read<'_>) -> Result<Chapter, Vec<Problem>> {
+    read_as(path, path, text, read)
+}
+
+/// Like [`read`], with the shared settings that a page at `place` would have.
+pub(crate) fn read_as(
+    path: &str,
+    place: &str,
+    text: &str,
+    read: Read<'_>,
+) -> Result<Chapter, Vec<Problem>> {
+    let chain::Chain { source, links, setup, rules } = chain::load(path, place, text, read)?;
     let mut page = Page {
         source: &source,
+        rules: &rules,
         read,
         code_line: None,
         prelude: 0,
         lines: &[],
-        header: idle.clone(),
+        header: header::idle(),
         coming: None,
         blocks: Vec::new(),
         skipped: Vec::new(),
         first_shell: None,
         setup,
-        other_code: Vec::new(),
+        indented_end: 0,
         problems: Vec::new(),
     };
     for link in links {
-        (page.header, page.coming) = (idle.clone(), link.header);
+        (page.header, page.coming) = (header::idle(), link.header);
         page.lines = &source.lines[..link.lines.end];
         page.skipped.clear();
-        page.other_code.clear();
         let mut line = link.lines.start + after_front_matter(&source.lines[link.lines]);
         while line < page.lines.len() {
             line = page.part(line)? + 1;
         }
     }
-    let Page { header, mut blocks, mut skipped, other_code, mut problems, .. } = page;
-    let own = OwnPrograms::of(&header, &blocks);
-    let is_step = |code: &Part| own.are_called_in(code) || code.is_bare_sql();
-    for (line, code) in other_code.iter().filter(|(_, code)| is_step(code)) {
-        skipped.push(Skipped { at: source.at(*line), ..code.skipped(&source, NO_SHELL_BLOCK) });
-    }
-    skipped.sort_by(|a, b| a.at.cmp(&b.at));
+    let Page { mut header, mut blocks, skipped, mut problems, .. } = page;
 
     sessions::join(&mut blocks);
     if problems.is_empty() {
         problems = sequence::resolve(&header, &mut blocks);
     }
+    let mut keys = Vec::new();
     for block in &mut blocks {
         block.at = source.at(block.span.0);
         problems.extend(finish(&source, block));
+        let is_wanted = block.action.has_output() && (!block.hide || block.id.is_some());
+        if is_wanted && *block.at.file == *path {
+            // Equal blocks differ by their number. No ID has an underscore.
+            let number = keys.iter().filter(|digest| **digest == block.digest).count();
+            block.key = block.id.clone().or(Some(format!("_{}{number}", &block.digest[..8])));
+            keys.push(block.digest.clone());
+        }
+    }
+    for block in &blocks {
+        match &block.action {
+            Action::Recording(clip) => problems.extend(clip.blocks(&blocks, block).err()),
+            Action::Event { event, .. }
+                if !matches!(event.kind, lab::EventKind::Power(_))
+                    && !header.needs.contains(&Need::Partition) =>
+            {
+                header.needs.push(Need::Partition);
+            }
+            _ => {}
+        }
     }
     if !problems.is_empty() {
         problems.sort_by(|a, b| a.at.cmp(&b.at));
         return Err(problems);
     }
-    Ok(Chapter { name: path.to_owned(), header, source, blocks, fences: Vec::new(), skipped })
-}
-
-/// The sorts of files in a book.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Sort {
-    /// It has no header, and no words in braces.
-    Ordinary,
-    /// It has words in braces.
-    Chapter,
-    /// It has marks, or a header that a chapter cannot have.
-    Page,
-    /// It has only a header in its first line, so the book decides.
-    Either,
-}
-
-impl Sort {
-    pub(crate) fn of(text: &str) -> Sort {
-        let lines = Source::of("", text).lines;
-        let mut sort = Sort::Ordinary;
-        let mut line = 0;
-        while line < lines.len() {
-            if let Some(code) = Part::fence(&lines, line) {
-                if attributes::has_known_word(&code.info) {
-                    return Sort::Chapter;
-                }
-                line = code.span.1;
-            } else if let Some((comment, true)) = Part::comment(&lines, line) {
-                match own_text(&comment) {
-                    Some(text) if super::plain::is_fence(&text) => return Sort::Chapter,
-                    Some(_) if comment.span == (0, 0) || !comment.is_closed => sort = Sort::Either,
-                    Some(_) => sort = Sort::Page,
-                    None => {}
-                }
-                line = comment.span.1;
-            }
-            line += 1;
-        }
-        sort
-    }
+    let name = path.to_owned();
+    Ok(Chapter { name, header, source, blocks, skipped, rules, is_recorded: false })
 }
 
 /// The text of a header or a mark.
@@ -160,10 +157,11 @@ pub(crate) fn is_mark(text: &str) -> bool {
 
 /// Divides the text of a mark after its name. `file=PATH` is both the name and a word.
 fn name_and_words(text: &str) -> (&str, &str) {
-    if text.starts_with("file=") {
-        return ("file", text);
+    let (first, rest) = text.split_at(text.find(char::is_whitespace).unwrap_or(text.len()));
+    match first.split_once('=') {
+        Some((name @ ("file" | "schema" | "graph"), _)) => (name, text),
+        _ => (first, rest),
     }
-    text.split_at(text.find(char::is_whitespace).unwrap_or(text.len()))
 }
 
 pub(crate) fn after_front_matter(lines: &[String]) -> usize {
@@ -175,6 +173,7 @@ pub(crate) fn after_front_matter(lines: &[String]) -> usize {
 
 struct Page<'s> {
     source: &'s Source,
+    rules: &'s Rules,
     read: Read<'s>,
     /// The first line of the code that is being read, unless it is in a comment.
     code_line: Option<usize>,
@@ -187,8 +186,8 @@ struct Page<'s> {
     coming: Option<Header>,
     blocks: Vec<Block>,
     skipped: Vec<Skipped>,
-    /// The code that has not the shape of commands, each with its first line.
-    other_code: Vec<(usize, Part)>,
+    /// The line after the last indented code.
+    indented_end: usize,
     /// The script of the shared settings, until it has become a block.
     setup: Option<Part>,
     /// A shell block that stands before any header.
@@ -261,6 +260,11 @@ fn new_client(command: &str, is_implied: bool) -> Client {
     Client { command: command.to_owned(), session: None, is_implied, since: 0, stays_open: false }
 }
 
+/// Whether a mark asks for nothing that needs nodes.
+fn needs_no_header(text: &str) -> bool {
+    ["skip", "provenance", "recording"].contains(&name_and_words(text.trim_start()).0)
+}
+
 fn one(at: &At, message: impl Into<String>) -> Vec<Problem> {
     vec![Problem::new(at.clone(), message)]
 }
@@ -273,11 +277,14 @@ impl Page<'_> {
     /// Reads what starts at this line, and returns its last line. Fails if the header is wrong.
     fn part(&mut self, line: usize) -> Result<usize, Vec<Problem>> {
         let (lines, at) = (self.lines, self.source.at(line));
+        let first = self.blocks.len();
         self.code_line = None;
         if let Some(code) = Part::fence(lines, line) {
             self.code_line = Some(line);
+            let code = code.declared_by(&self.header);
             let read = self.unmarked(&code, &at);
             self.problems.extend(read.err().unwrap_or_default());
+            self.widen(first, line);
             return Ok(code.span.1);
         }
         let Some((comment, is_alone)) = Part::comment(lines, line) else {
@@ -289,9 +296,15 @@ impl Page<'_> {
             } else if let Some(code) = comments::indented_code(lines, line)
                 && !lines[line..=code.span.1].iter().any(is_prompt)
             {
-                self.other_code.push((line, code));
+                self.indented_end = code.span.1 + 1;
+                // MDX indents the text of its components, and an unknown tab may hold fences.
+                let is_text =
+                    at.file.ends_with(".mdx") || code.frame.body.iter().any(|it| is_fence(it));
+                if !is_text && !code.is_data() {
+                    self.skipped.push(Skipped { at, ..code.skipped(self.source, NO_SHELL_BLOCK) });
+                }
             }
-            let is_code = self.other_code.last().is_some_and(|(_, code)| line <= code.span.1);
+            let is_code = line < self.indented_end;
             self.problems.extend(markup::foreign_mark(self.source, line).filter(|_| !is_code));
             return Ok(line);
         };
@@ -300,7 +313,9 @@ impl Page<'_> {
         }
         let mut last = comment.span.1;
         let read = match own_text(&comment).filter(|_| is_alone) {
-            Some(_) if !self.has_header() => return self.begin(&at).map(|()| last),
+            Some(text) if !self.has_header() && !needs_no_header(&text) => {
+                return self.begin(&at).map(|()| last);
+            }
             Some(text) => self.mark(text.trim_start(), &comment, &mut last),
             None if comment.is_meant()
                 || (!is_alone && lines[last].contains("> <!-- quorate:")) =>
@@ -313,7 +328,36 @@ impl Page<'_> {
             None => Ok(()),
         };
         self.problems.extend(read.err().unwrap_or_default());
+        self.widen(first, line);
         Ok(last)
+    }
+
+    /// Gives the block at `index` its mark in the line `start`, and the lines that belong to it.
+    fn widen(&mut self, index: usize, start: usize) {
+        let lines = self.lines;
+        let Some((earlier, [block, ..])) = self.blocks.split_at_mut_checked(index) else { return };
+        let is_free = earlier.last().is_none_or(|before| before.extent.1 + 1 != start);
+        let has_label = is_free && lines[..start].last().is_some_and(|it| it.ends_with(ONLY_PLAIN));
+        block.extent.0 = start - usize::from(has_label);
+
+        let below = block.span.1 + 1..lines.len();
+        let text = |line: &usize| lines[*line].trim_start_matches([' ', '\t', '>']);
+        block.extent.1 += match &block.action {
+            Action::Made { made: Made::Fields(_) | Made::Commands, .. } => {
+                below.take_while(|line| text(line).starts_with('|')).count()
+            }
+            Action::File(_) if !block.hide && block.shown_at.is_none() => 1,
+            // The paragraph directly below the mark tells the event.
+            Action::Event { .. } => {
+                let is_told = |line: &usize| {
+                    comments::is_prose(text(line)) && Part::comment(lines, *line).is_none()
+                };
+                let told = below.take_while(is_told).map(|line| text(&line).to_owned());
+                block.frame.body = told.collect();
+                block.frame.body.len()
+            }
+            _ => 0,
+        };
     }
 
     fn begin(&mut self, at: &At) -> Result<(), Vec<Problem>> {
@@ -370,22 +414,32 @@ impl Page<'_> {
         if self.has_header() {
             self.check_closed(code)?;
         }
-        if !code.is_shell() {
+        if code.declared == Some(FenceKind::Output) {
+            let is_open = |block: &Block| {
+                let between = self.lines.get(block.span.1 + 1..code.span.0);
+                block.console().is_some_and(|run| run.steps.iter().all(|step| !step.is_checked))
+                    && between.is_some_and(|lines| Part::fences(lines).next().is_none())
+            };
+            if self.blocks.last().is_some_and(is_open) {
+                self.output(words, code, Layout::Visible)?;
+            }
+        } else if code.declared == Some(FenceKind::File) {
+            match code.title().filter(|title| title.starts_with('/')) {
+                Some(to) => self.add_file(&words.with("to", Some(to)), &code.without_options())?,
+                None => self.skipped.push(code.skipped(self.source, "no title names its path")),
+            }
+        } else if !code.is_shell() {
             if self.has_header() && code.needs_mark() {
                 return Err(one(
                     at,
                     format!("the block has commands, but is no shell block; {CHOICE}"),
                 ));
             }
-            if code.looks_runnable() {
+            // MyST names the file in the fence's line, and the others in the body.
+            let first = code.frame.body.first().filter(|_| code.is_bare());
+            let text = first.unwrap_or(&self.lines[code.span.0]);
+            if !self.note_included(code.span.0, text) && !code.is_data() {
                 self.skipped.push(code.skipped(self.source, NO_SHELL_BLOCK));
-            } else {
-                // MyST names the file in the fence's line, and the others in the body.
-                let first = code.frame.body.first().filter(|_| code.is_bare());
-                let text = first.unwrap_or(&self.lines[code.span.0]);
-                if !self.note_included(code.span.0, text) {
-                    self.other_code.push((code.span.0, code.clone()));
-                }
             }
         } else if !self.has_header() {
             self.first_shell.get_or_insert_with(|| at.clone());
@@ -421,10 +475,16 @@ impl Page<'_> {
         let first_line = rest.lines().next().unwrap_or_default();
         match name {
             "setup" => return self.run(words(first_line)?.with("hide", None), comment),
-            "picture" | "provenance" => {
+            "picture" | "provenance" | "topology" | "timeline" | "recording" | "commands" => {
                 return self.add(words(first_line)?.with(name, None), comment, None);
             }
-            "file" if words(rest).is_ok_and(|words| words.values.contains_key("hide")) => {
+            "schema" | "graph" if text == rest => return self.add(words(rest)?, comment, None),
+            "schema" | "graph" => return Err(one(&at, format!("write `{name}=NAME`"))),
+            // For a file that a fence cannot hold, `accept` writes a line in place of the block.
+            "file"
+                if words(rest).is_ok_and(|words| words.values.contains_key("hide"))
+                    || lines.get(*last + 1).is_some_and(|next| next.ends_with(ONLY_PLAIN)) =>
+            {
                 return self.add_project_file(words(rest)?, comment);
             }
             "expect" => {
@@ -437,7 +497,9 @@ impl Page<'_> {
             "event" => return self.add_event(words("")?.with("event", Some(rest.trim())), comment),
             "stop" => {
                 let step = Step { is_checked: false, ..Step::new(String::new(), comment.span.0) };
-                let commands = Some((vec![step], InPage::default()));
+                let code_start = Some(comment.span.0);
+                let page = InPage { is_plain_transcript: true, code_start, ..InPage::default() };
+                let commands = Some((vec![step], page));
                 return self.add(Words::parse_stop(rest.trim(), known, &at)?, comment, commands);
             }
             _ => {}
@@ -463,8 +525,7 @@ impl Page<'_> {
             }
             "file" if has("to") => self.add_file(&words, &code.without_options()),
             "file" => Err(one(&at, "`file` needs `to=/PATH`")),
-            _ if has("reason") => self.add(words.with("norun", None), &code, None),
-            _ => Err(one(&at, "`skip` needs `reason=\"...\"`")),
+            _ => self.add(words.with("norun", None), &code, None),
         }
     }
 
@@ -478,8 +539,7 @@ impl Page<'_> {
         let (own, vary) = (words.regex("prompt", "^")?, words.regex("vary", "")?);
         let is_fenced = Part::fence(&self.source.lines, code.span.0).is_some();
         let code_start = Some(code.span.0 + usize::from(!is_fenced));
-        let mut page = InPage { user, code_start, ..InPage::default() };
-        page.rules.vary(vary);
+        let mut page = InPage { user, code_start, vary: Vec::from_iter(vary), ..InPage::default() };
         if let Some(client) = self.client(&mut words, code, own.as_ref(), &mut page) {
             return self.add_for_client(words, code, &client, InPage { prompt: own, ..page });
         }
@@ -511,20 +571,21 @@ impl Page<'_> {
             }
             None => Divider::Nothing,
         };
+        page.has_prompts = !matches!(prompt, Prompt::None);
+        page.is_plain_transcript = code.frame.body.first().is_some_and(|it| it.starts_with("$ "))
+            && (dialogue.is_none() && page.user.is_none() && divider == Divider::Nothing)
+            && steps.iter().flat_map(|step| &step.remarks).all(|line| !line.starts_with('#'));
         page.prompt = dialogue;
-        if !matches!(prompt, Prompt::None)
+        if page.has_prompts
             && !words.values.contains_key("bg")
             && let Some(Some(exit)) = words.values.get("exit")
+            && !exit.contains(',')
         {
             page.failure = Some(Failure { code: exit.parse().ok(), may_be_elsewhere: false });
         }
         if divider == Divider::Nothing {
             let nodes = self.nodes_of(&words);
             page.findings.extend(places::ignored_comment(code, &steps, &self.header, &nodes));
-        }
-        if attributes::has_known_word(&code.info) && code.info.contains("node=") {
-            let text = "the words in braces have no effect outside a book".to_owned();
-            page.findings.push(Finding::new(code.span.0, text, "move them into a mark `run`"));
         }
         if matches!(prompt, Prompt::Dollar) {
             self.note_root_commands(code, &steps);
@@ -548,7 +609,7 @@ impl Page<'_> {
         }
         let Prompt::Own(prompt) = Prompt::of(code, prompt, &|_| false) else { return None };
         let earlier = sessions::with_prompt(&self.blocks, prompt)?;
-        let session = earlier.console()?.page.as_ref()?;
+        let session = &earlier.console()?.page;
 
         words.values.entry("node".to_owned()).or_insert(Some(earlier.place_name()));
         if page.user.is_none() {
@@ -619,15 +680,16 @@ impl Page<'_> {
     }
 
     /// Adds a block with the mark `file=PATH`.
-    fn add_project_file(&mut self, mut words: Words, code: &Part) -> Result<(), Vec<Problem>> {
-        let Some(mut path) = words.take("file").filter(|path| !path.is_empty()) else {
+    fn add_project_file(&mut self, words: Words, code: &Part) -> Result<(), Vec<Problem>> {
+        let Some(path) = words.values.get("file").cloned().flatten().filter(|it| !it.is_empty())
+        else {
             return Err(one(&words.at, "`hide` and `lines` need `file=PATH`"));
         };
-        // A path in an earlier page starts there, but is read from the page that is checked.
-        if !path.starts_with('/') {
-            path = source::beside(&relative(&self.source.at(0).file, &words.at.file), &path);
+        let mut code = code.clone();
+        if self.code_line.is_none() {
+            path.rsplit_once('.').unwrap_or_default().1.clone_into(&mut code.info);
         }
-        self.add(words.with("file", Some(&path)), code, None)
+        self.add(words, &code, None)
     }
 
     /// Adds a block with the mark `file`. If it shows how an editor opens that file, only the text
@@ -661,13 +723,12 @@ impl Page<'_> {
                 self.run(only_node.clone(), part)?;
             }
 
-            self.blocks[first].span.0 = start;
+            (self.blocks[first].span.0, self.blocks[first].extent.0) = (start, start);
             start = part.span.1 + 1;
             // No comment `expect` can follow these commands, since they end within the fence.
             if let Some(Action::Console(console)) = self.blocks.last_mut().map(|it| &mut it.action)
-                && let Some(page) = &mut console.page
             {
-                page.code_start = None;
+                (console.page.code_start, console.page.is_plain_transcript) = (None, false);
             }
         }
         Ok(())
@@ -695,8 +756,8 @@ impl Page<'_> {
         }
     }
 
-    /// Adds a block for each share. `exit` and `capture` belong to the last one, and `bg` to the
-    /// last one of each node.
+    /// Adds a block for each share. `exit`, `capture` and `id` belong to the last one, and `bg` to
+    /// the last one of each node.
     fn add_shares(
         &mut self,
         words: &Words,
@@ -716,7 +777,7 @@ impl Page<'_> {
                 words = words.with("node", Some(&nodes.join(",")));
             }
             if !shares.is_empty() {
-                words.values.retain(|key, _| key != "exit" && key != "capture");
+                words.values.retain(|key, _| !["exit", "capture", "id"].contains(&key.as_str()));
             }
             if shares.iter().any(|later| later.nodes.iter().any(|it| nodes.contains(it))) {
                 words.values.remove("bg");
@@ -752,6 +813,7 @@ impl Page<'_> {
         Reader {
             source: self.source,
             header: &self.header,
+            rules: self.rules,
             at: &words.at,
             attributes: words.values.clone().into_iter().map(attribute).collect(),
             open: code.span.0,
@@ -768,11 +830,18 @@ impl Page<'_> {
         code: &Part,
         in_page: Option<(Vec<Step>, InPage)>,
     ) -> Result<(), Vec<Problem>> {
-        let client = in_page.as_ref().and_then(|(_, page)| page.client.clone());
         let mut block = Reader { in_page, ..self.reader(&words, code) }.read(code.language())?;
-        // The mark counts for an edit too.
-        block.digest = digest(&[block.digest, format!("{:?} {client:?}", words.values)]);
-        block.shown_at = self.code_line;
+        // `finish` adds the commands. A copy of a file follows that file.
+        let word = |(key, value): (&String, &Option<String>)| {
+            format!("{key}={}", value.as_deref().unwrap_or_default())
+        };
+        let mut parts = Vec::from_iter(words.values.iter().map(word));
+        match &block.action {
+            Action::Console(_) | Action::File(super::Shown { is_inline: false, .. }) => {}
+            _ => parts.extend_from_slice(&code.frame.body),
+        }
+        block.digest = digest(&parts);
+        block.shown_at = self.code_line.filter(|_| !block.hide);
         self.blocks.push(block);
         Ok(())
     }
@@ -791,47 +860,83 @@ impl Page<'_> {
         if !reader.problems.is_empty() || !self.problems.is_empty() {
             return Err(reader.problems);
         }
-        let last = self.blocks.iter_mut().rev().find_map(|block| match &mut block.action {
-            Action::Console(console) => Some((console, &mut block.digest)),
-            _ => None,
-        });
-        let last = last.filter(|(console, _)| console.steps.iter().all(|step| !step.is_checked));
-        let Some((console, sum)) = last else {
-            let mark = if layout == Layout::Visible { "output" } else { "expect" };
-            let text = format!("`{mark}` needs a block before it that runs, and shows no output");
-            return Err(one(&words.at, text));
+        let mark = if layout == Layout::Visible { "output" } else { "expect" };
+        let wrong = |why: &str| Err(one(&words.at, format!("`{mark}` {why}")));
+        let Some(block) = self.blocks.iter_mut().rfind(|block| block.console().is_some()) else {
+            return wrong("needs a block before it that runs");
         };
-        *sum = digest(&[sum.clone(), format!("{how:?} {vary:?}"), code.frame.body.join("\n")]);
+        let Action::Console(console) = &mut block.action else { return Ok(()) };
+        let shows_output = console.steps.iter().any(|step| step.is_checked);
+        if console.page.expectation.is_some() || (shows_output && layout == Layout::Visible) {
+            return wrong("needs a block before it that runs, and shows no output");
+        }
+
+        // Text that stands between a block and its output stays on the built page.
+        let between = self.lines.get(block.extent.1 + 1..code.span.0);
+        let is_blank = |line: &String| margin(line).1.is_empty() || line.contains(" quorate: ");
+        let is_stop = matches!(console.mode, Mode::Stop { .. });
+        let is_near = between.is_some_and(|lines| lines.iter().all(is_blank));
+        if layout == Layout::Visible {
+            console.page.is_plain_transcript &= is_stop && is_near;
+            console.page.output_span = Some(code.span);
+            block.shown_at = block.shown_at.or(self.code_line).filter(|_| !block.hide);
+        } else {
+            console.page.expectation = Some(code.span);
+        }
+        if is_near && (is_stop || layout != Layout::Visible) {
+            block.extent.1 = code.span.1;
+        }
+
+        if shows_output {
+            console.page.patterns.clone_from(&code.frame.body);
+            while console.page.patterns.pop_if(|line| line.trim().is_empty()).is_some() {}
+            let has_words = how.is_some() || vary.is_some();
+            return if has_words { wrong("has no words below shown output") } else { Ok(()) };
+        }
         let waits = matches!(console.mode, Mode::Start(_)) && console.how == Match::Exact;
         console.how = how.unwrap_or(if waits { Match::Subset } else { console.how });
         if let (Mode::Run, Some(last)) = (&console.mode, console.steps.last()) {
             console.steps.push(last.whole_output(layout));
         }
-        if let (Some(step), Some(page)) = (console.steps.last_mut(), &mut console.page) {
+        if let Some(step) = console.steps.last_mut() {
             step.expected.clone_from(&code.frame.body);
             step.first = code.span.0 + usize::from(layout != Layout::HiddenList);
             step.layout = layout;
-            page.expectation = Some(code.span).filter(|_| layout != Layout::Visible);
             step.is_checked = true;
             steps::trim(step, false);
-            page.output = Some(code.frame.clone());
-            page.rules.vary(vary);
         }
+        console.page.output = Some(code.frame.clone());
+        console.page.vary.extend(vary);
         Ok(())
     }
 }
 
-/// Masks the values in the expected output, and reports the commands that cannot work.
+/// Completes the expected output and the digest, and reports the commands that cannot work.
 fn finish(source: &Source, block: &mut Block) -> Vec<Problem> {
     let mut problems = Vec::new();
     let Action::Console(console) = &mut block.action else { return problems };
-    let Some(page) = &console.page else { return problems };
     let has_one_node = matches!(&block.place, Place::Nodes(nodes) if nodes.len() == 1);
-    if !has_one_node && page.prompt.is_some() {
+    if !has_one_node && console.page.prompt.is_some() {
         problems.extend(one(&block.at, "`prompt` needs exactly one node"));
     }
+    console.page.vary.iter().for_each(|regex| block.rules.vary(regex.clone()));
+    for line in console.steps.iter_mut().flat_map(|step| &mut step.expected) {
+        *line = block.rules.masked(line);
+    }
+    if let Err(pattern) = patterns::apply(console, &block.rules) {
+        let at = source.at(console.page.expectation.map_or(block.span.0, |(first, _)| first));
+        let text = format!("`{pattern}` matches no further line of the output above; correct it");
+        problems.extend(one(&at, text));
+    }
+
+    let how = ["exact", "subset", "unordered", "json"][console.how as usize];
+    let mut parts = vec![block.digest.clone(), how.to_owned()];
+    parts.extend(console.page.vary.iter().map(|regex| regex.as_str().to_owned()));
+    let must_be_silent = console.page.is_exact && console.page.output.is_none();
     for step in &mut console.steps {
-        step.expected.iter_mut().for_each(|line| *line = page.rules.masked(line));
+        step.is_checked |= must_be_silent;
+        parts.push(format!("$ {}", step.command));
+        parts.extend(step.expected.iter().map(|line| patterns::without_widths(line)));
         if let Err((line, why)) = Pattern::parse(&step.expected) {
             problems.extend(one(&source.at(step.line_of(line)), why));
         }
@@ -845,5 +950,6 @@ fn finish(source: &Source, block: &mut Block) -> Vec<Problem> {
             problems.extend(one(&source.at(step.line), text));
         }
     }
+    block.digest = digest(&parts);
     problems
 }

@@ -20,7 +20,7 @@ pub(crate) fn is_left_open(steps: &[Step]) -> bool {
 /// The last block with this prompt, if its client is still there.
 pub(super) fn with_prompt<'b>(blocks: &'b [Block], prompt: &Regex) -> Option<&'b Block> {
     let has_prompt = |console: &Console| {
-        let own = console.page.as_ref().and_then(|page| page.prompt.as_ref());
+        let own = console.page.prompt.as_ref();
         own.is_some_and(|own| own.as_str() == prompt.as_str())
     };
     let block = blocks.iter().rfind(|block| block.console().is_some_and(has_prompt))?;
@@ -62,7 +62,7 @@ fn continued(earlier: &[Block], block: &Block) -> Option<usize> {
 
 fn client_of(block: &mut Block) -> Option<&mut Client> {
     let Action::Console(console) = &mut block.action else { return None };
-    console.page.as_mut()?.client.as_mut()
+    console.page.client.as_mut()
 }
 
 /// Where a run must start so that the blocks from `first` on have their whole sessions.

@@ -1,33 +1,40 @@
-//! Finds the keys that all pages of a directory, or of a book, have in common.
+//! Finds the keys and the rules that all pages of a directory, or of a book, have in common.
 
 use std::io::ErrorKind;
 
 use crate::document::markup::Part;
 use crate::document::source::{self, Read};
-use crate::document::{At, Frame, Problem, Source, header, settings};
+use crate::document::{At, Problem, Rules, Source, header, settings};
 
 /// The dot keeps site generators from publishing the file.
 pub(crate) const FILE: &str = ".quorate-book.toml";
+/// The file with the rules.
+pub(crate) const RULES_FILE: &str = "redactions.toml";
 /// The search goes up at most so many directories.
 const DEPTH_MAX: usize = 16;
 
 /// The defaults for the header of a page.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Shared {
     /// Their paths start at the page.
     pub(crate) keys: toml::Table,
     /// Whether a [`FILE`] exists.
     pub(crate) has_file: bool,
+    pub(super) rules: Rules,
     /// The script that runs on each node before the page, and where it starts.
     setup: Option<(String, At)>,
 }
 
 impl Shared {
-    /// Reads the nearest [`FILE`], and the `book.toml` if the page is in the sources of a book.
+    /// Reads the nearest [`FILE`] and [`RULES_FILE`], and the `book.toml` if the page is in the
+    /// sources of a book.
     pub(crate) fn of(page: &str, read: Read<'_>) -> Result<Shared, Vec<Problem>> {
-        let mut shared = Shared::default();
-        let mut own = None;
-        let mut is_below_summary = false;
+        let parse_rules = |path: &str, text: &str| {
+            Rules::parse(text).map_err(|why| super::one(&At { file: path.into(), line: 1 }, why))
+        };
+        let (keys, rules) = (toml::Table::new(), parse_rules(page, "")?);
+        let mut shared = Shared { keys, has_file: false, rules, setup: None };
+        let (mut own, mut has_rules, mut summary_depth) = (None, false, None);
         for depth in 0..DEPTH_MAX {
             let up = "../".repeat(depth);
             let path = |name: &str| source::beside(page, &format!("{up}{name}"));
@@ -40,8 +47,13 @@ impl Shared {
                 _ => {}
             }
 
-            is_below_summary |= read(&path("SUMMARY.md")).is_ok();
-            if is_below_summary && let Ok(text) = read(&path("book.toml")) {
+            if !has_rules && let Ok(text) = read(&path(RULES_FILE)) {
+                (shared.rules, has_rules) = (parse_rules(&path(RULES_FILE), &text)?, true);
+            }
+            summary_depth = summary_depth.or(read(&path("SUMMARY.md")).is_ok().then_some(depth));
+            if summary_depth.is_some()
+                && let Ok(text) = read(&path("book.toml"))
+            {
                 let book = settings::parse(&text, &path("book.toml"))?;
                 let start = book.root.map_or(up.clone(), |root| format!("{up}{root}/"));
                 super::chain::inherit(&mut shared.keys, book.defaults, &start);
@@ -53,6 +65,10 @@ impl Shared {
             super::chain::inherit(&mut shared.keys, keys, &start);
             shared.has_file = true;
         }
+        // A `scope` calls a page as its book does, however a command has named it.
+        let parts = Vec::from_iter(page.trim_end_matches(".md").split('/'));
+        let first = parts.len().saturating_sub(summary_depth.unwrap_or(0) + 1);
+        shared.rules = shared.rules.within(&parts[first..].join("-"));
         Ok(shared)
     }
 
@@ -78,11 +94,7 @@ impl Shared {
             ));
         }
 
-        // `hosts` and `values` may name nodes that only the pages have.
-        let mut alone = keys.clone();
-        alone.retain(|key, _| key != "hosts" && key != "values");
-        alone.insert("language".to_owned(), 2.into());
-        header::of_table(&alone, &at(0))?;
+        header::check_defaults(&keys, &at(0))?;
         Ok(keys)
     }
 
@@ -100,8 +112,9 @@ impl Shared {
             source.origins.push(At { line, ..at.clone() });
         }
 
-        let span = (open, open + body.len());
-        let frame = Frame { prefix: String::new(), mark: String::new(), body };
-        Some(Part { span, info: String::new(), frame, is_closed: true, options: Vec::new() })
+        let mut script = Part::new(open, "", "", "");
+        (script.span.1, script.is_closed) = (open + body.len(), true);
+        script.frame.body = body;
+        Some(script)
     }
 }

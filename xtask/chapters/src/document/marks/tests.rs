@@ -109,7 +109,9 @@ fn nothing_runs_by_accident() {
         ("|    $ a|    $ b", 1),
         ("|    sudo a|    sudo b||- a list||    make sure of it.", 1),
         ("```|etcdctl member list|```|```text|root%a:~# b|```|```|# apt update|```", 3),
-        ("```|port = 80|```|```|peer probe: success|```|```ini|service a|```", 0),
+        ("```|port = 80|```|```text|a: b|```|```ini|service a|```", 0),
+        ("```|shop send|```|```powershell|tea.exe brew|```||    CREATE TABLE a;", 3),
+        ("- a||    tea time", 0),
     ] {
         assert_eq!(
             (steps(body), page("", body).unwrap().skipped.len()),
@@ -180,25 +182,6 @@ fn indented_block_keeps_lines_with_less_indentation() {
 }
 
 #[test]
-fn statements_without_a_language_count_as_not_run() {
-    let body = "|    CREATE TABLE a|    (b TEXT);||Or:|```|\\c shop|```|```|CREATE TABLE|```";
-    assert_eq!(page("", body).unwrap().skipped.len(), 2);
-}
-
-#[test]
-fn block_that_calls_an_own_program_is_counted() {
-    let header = "packages = ['shop-cli', 'out/till_1.0_all.deb'], programs = ['bin/tea']";
-    for (body, count) in [
-        ("```|shop send \\| a|```|```text|# why|A=1 till 'a|b'|```", 2),
-        ("```powershell|cls|tea.exe brew|```||    shopctl open", 2),
-        ("```|pot fill|```|```sh|pot empty|```|```|calc> 1|```", 2),
-        ("```|shop 1.2.3|```|```yaml|shop: a|```|```toml|tea = 1|```|- a||    tea time", 0),
-    ] {
-        assert_eq!(page(header, body).unwrap().skipped.len(), count, "{body}");
-    }
-}
-
-#[test]
 fn any_command_of_a_transcript_may_be_the_failing_one() {
     for (exit, body, codes, passes) in [
         ("1", "$ a|error|$ b", [1, 0], true),
@@ -233,7 +216,7 @@ fn hidden_output_reads_as_it_was_written() {
                 lines,
                 layout: Layout::Hidden,
             };
-            let comment = expectation.written("p.md", margin).join("|");
+            let comment = expectation.written("p.md", margin, false).join("|");
             assert_eq!(steps(&format!("```sh|a|```|{comment}"))[1].expected, expectation.lines);
         }
     }
@@ -249,7 +232,8 @@ fn hidden_output_divides_no_paragraph_and_no_list() {
         ("- a|  ```|  ```|- b", "4:    @expect []@"),
         ("1. a|```|```||2. b", "6:    @expect []@"),
     ] {
-        let edit = expectation.after(&Source::of("p.md", &markdown(text)), 1, 2);
+        let source = Source::of("p.md", &markdown(text));
+        let edit = expectation.after(&Chapter { source, ..page("", "").unwrap() }, 1, 2);
         assert_eq!(format!("{}:{}", edit.at.line, edit.lines.join("\n")), markdown(expected));
     }
 }

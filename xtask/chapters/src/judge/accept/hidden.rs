@@ -1,8 +1,9 @@
 //! Records the output of a page's blocks in comments, which readers do not see.
 //!
 //! Such a comment allows any order of lines, and has `[..]` for IDs, dates, versions, sizes and
-//! durations. Blocks that wait, and the output of apt, are left out and listed. Of a background
-//! command, the comment keeps one line, for which a check then waits.
+//! durations. Blocks that wait, the output of apt, and an output that is long or differs after a
+//! pause are left out and listed. Of a background command, the comment keeps one line, for which a
+//! check then waits.
 
 use std::sync::LazyLock;
 
@@ -19,8 +20,8 @@ use crate::judge::compare::{has_failed, is_right};
 use crate::judge::findings;
 use crate::record::Seen;
 
-/// Of a longer output, a comment keeps only the start and the end.
-const LINES_MAX: usize = 200;
+/// Nobody would review a longer output of a node.
+const LINES_MAX: usize = 20;
 
 /// Makes a run collect the output of each block that shows none.
 pub(crate) fn collect(chapter: &mut Chapter) {
@@ -37,7 +38,7 @@ pub(crate) fn collect(chapter: &mut Chapter) {
     let file = chapter.source.at(0).file;
     for block in chapter.blocks.iter_mut().filter(|it| !it.hide && it.at.file == file) {
         let Action::Console(console) = &mut block.action else { continue };
-        let ends_code = console.page.as_ref().is_some_and(|page| page.code_start.is_some());
+        let ends_code = console.page.code_start.is_some();
         if !ends_code || console.steps.iter().any(|step| step.is_checked) {
             continue;
         }
@@ -73,10 +74,11 @@ pub(super) fn edit(
         return Ok(None);
     };
     let number = console.steps.len() - 1;
-    let (Some(page), Some(got)) = (&console.page, seen.steps.get(number)) else { return Ok(None) };
-    let step = &console.steps[number];
-    let one = &got.lines;
-    let other = &again.and_then(|again| again.steps.get(number)).unwrap_or(got).lines;
+    let Some(got) = seen.steps.get(number) else { return Ok(None) };
+    let (page, step) = (&console.page, &console.steps[number]);
+    // The numbers of placeholders depend on earlier output, which a page need not show.
+    let [one, other] = &[got, again.and_then(|again| again.steps.get(number)).unwrap_or(got)]
+        .map(|run| Vec::from_iter(run.lines.iter().map(|line| block.rules.without_numbers(line))));
     if step.is_checked && [one, other].iter().all(|lines| is_right(console, step, lines)) {
         return Ok(None);
     }
@@ -95,9 +97,12 @@ pub(super) fn edit(
         let line = line_to_wait_for(console, step, [one, other], &volatile)
             .ok_or("the command prints no line that is sure to come; test it in a later block")?;
         let new = Expectation { words: String::new(), lines: vec![line], layout: Layout::Hidden };
-        return Ok(page.code_start.map(|start| new.after(&chapter.source, start, block.span.1)));
+        return Ok(page.code_start.map(|start| new.after(chapter, start, block.span.1)));
     }
 
+    if !step.is_checked {
+        check_is_lasting(console, [one, other])?;
+    }
     let comment =
         page.expectation.and_then(|(first, _)| Part::comment(&chapter.source.lines, first));
     let mut new = match &comment {
@@ -132,11 +137,34 @@ pub(super) fn edit(
     }
 
     let Some(((first, last), (comment, _))) = page.expectation.zip(comment) else {
-        return Ok(page.code_start.map(|start| new.after(&chapter.source, start, block.span.1)));
+        return Ok(page.code_start.map(|start| new.after(chapter, start, block.span.1)));
     };
     let at = chapter.source.at(first);
-    let lines = new.written(&at.file, &comment.frame.prefix);
+    let lines = new.written(&at.file, &comment.frame.prefix, chapter.is_recorded);
     Ok(Some(Edit { lines, at, remove: last - first + 1 }))
+}
+
+/// Fails if an output is long, or if the run after a pause differs in more than its values.
+fn check_is_lasting(console: &Console, runs: [&Vec<String>; 2]) -> Result<(), String> {
+    let mut outputs = runs.iter().flat_map(|lines| of_each_node(console, lines));
+    if outputs.any(|lines| lines.len() > LINES_MAX) {
+        return Err(format!("the output has over {LINES_MAX} lines; write an `expect` yourself"));
+    }
+
+    // A value has a digit, or is as long as an ID.
+    let is_word = |word: &&str| word.len() < 16 && !word.contains(|c: char| c.is_ascii_digit());
+    let [one, other] = runs.map(|lines| {
+        let words =
+            |line: &String| Vec::from_iter(line.split_whitespace().filter(is_word)).join(" ");
+        let mut texts = Vec::from_iter(lines.iter().map(words));
+        texts.sort();
+        texts
+    });
+    if one == other {
+        Ok(())
+    } else {
+        Err("the output differs after a pause; add `eventually`, and the line to wait for".into())
+    }
 }
 
 fn runs_apt(step: &Step) -> bool {
@@ -208,12 +236,7 @@ fn common(
 
     let others = of_each_node(console, other);
     for (node, own) in of_each_node(console, one).into_iter().enumerate() {
-        let mut own = own.to_vec();
-        if own.len() > LINES_MAX {
-            own.drain(LINES_MAX / 2..own.len() - LINES_MAX / 2);
-            is_whole = false;
-        }
-        let partners = order::partners(&own, others.get(node).copied().unwrap_or_default());
+        let partners = order::partners(own, others.get(node).copied().unwrap_or_default());
         for (line, partner) in own.iter().zip(partners) {
             let Some(partner) = partner else {
                 is_whole = false;

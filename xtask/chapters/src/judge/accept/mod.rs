@@ -4,7 +4,6 @@
 //! code is never accepted. The author must add `exit=` to the block. After a failure, the later
 //! blocks stay too.
 
-mod corrections;
 pub(crate) mod failures;
 pub(crate) mod hidden;
 mod order;
@@ -23,9 +22,14 @@ use self::quote::Frame;
 use self::volatile::Volatile;
 use super::compare::{self, has_failed, is_right, unchecked};
 use super::{Drift, client_errors, findings};
+use crate::document::marks::patterns::{self, Row};
+use crate::document::marks::steps;
+use crate::document::markup::NamedPrompt;
 use crate::document::pattern::json;
-use crate::document::{Action, Block, Chapter, Console, Edit, Match, Mode, Op, Step};
-use crate::record::{ChapterRecord, Observed, Outputs, Seen, StepRecord};
+use crate::document::{
+    Action, Block, Chapter, Console, Edit, Layout, Match, Mode, Op, Pattern, Step,
+};
+use crate::record::{ChapterRecord, Line, Observed, Outputs, Seen, StepRecord};
 
 const LINES_DIFFER: &str = "the lines differ between two runs; write `...` for those that come and \
                             go, or add `match=subset`";
@@ -99,10 +103,14 @@ fn of_block(
         return Err(why.clone());
     }
 
-    let edits = if chapter.header.dialect.is_recorded {
-        in_chapter(chapter, block, console, seen, again)?
+    if block.at.file != chapter.source.at(0).file {
+        return Err("correct this block with an `accept` of its own page".to_owned());
+    }
+
+    let edits = if console.steps.last().is_some_and(|step| step.layout != Layout::Visible) {
+        Vec::from_iter(hidden::edit(chapter, block, seen, again)?)
     } else {
-        corrections::of(chapter, block, seen, again)?
+        shown_output(chapter, block, console, seen, again)?
     };
     if !edits.is_empty() {
         check_wait(block, console, seen, again)?;
@@ -140,8 +148,8 @@ fn check_wait(
     }
 }
 
-/// The edits for a block of a chapter, or why it must stay.
-fn in_chapter(
+/// The edits for a block that shows its output, or why it must stay.
+fn shown_output(
     chapter: &Chapter,
     block: &Block,
     console: &Console,
@@ -149,24 +157,26 @@ fn in_chapter(
     again: Option<&Seen>,
 ) -> Result<Vec<Edit>, String> {
     let volatile = Volatile::of(chapter, seen);
-    let mut edits = Vec::new();
+    let old = Vec::from_iter(console.steps.iter().map(|step| patterns::rows(chapter, block, step)));
+    let mut rows = old.clone();
     for (number, (step, got)) in console.steps.iter().zip(&seen.steps).enumerate() {
         // If the exit code was unexpected, do not write the output into the chapter.
-        if step.exit.is_some_and(|exit| exit != got.exit) {
+        if compare::missed_exit(console, &seen.steps, number).is_some() {
             break;
         }
         let second = again.and_then(|again| again.steps.get(number));
         let second = second.filter(|second| second.exit == got.exit).unwrap_or(got);
-        if is_kept(chapter, block, step, [got, second]) {
+        if is_kept(block, step, [got, second]) {
             continue;
         }
 
-        check_no_dialogue(chapter, step, got)?;
+        check_no_dialogue(step, got)?;
         if console.how == Match::Exact && order::can_change(&got.lines, &second.lines) {
             return Err(ORDER_CHANGES.to_owned());
         }
         let expected = merged(console, step, &got.lines, &second.lines, &volatile);
-        let new = Step { expected, ..step.clone() };
+        let mut new = Step { expected, ..step.clone() };
+        steps::trim(&mut new, false);
         if !is_right(console, &new, &got.lines) {
             return Err(BY_HAND.to_owned());
         }
@@ -176,16 +186,75 @@ fn in_chapter(
         if blind_lines(&new.expected) > blind_lines(&step.expected) {
             return Err(blind_advice(&got.lines, &second.lines));
         }
-        if !chapter.source.is_in_one_piece(block.span) {
-            return Err("the block contains `{{#include}}`, so edit its output by hand".to_owned());
+        let real = seen.real.get(number).map(|lines| lines.iter().map(Line::shown).collect());
+        let real: Vec<String> = real.unwrap_or_default();
+        rows[number] = new_rows(chapter, block, console, &old[number], &new.expected, &real)?;
+    }
+
+    if rows == old {
+        return Ok(Vec::new());
+    }
+    if rows.iter().all(Vec::is_empty) && !console.page.is_exact {
+        return Err("none of these lines was printed; if that is right, remove them".into());
+    }
+    let has_room = console.page.has_prompts && !matches!(console.mode, Mode::Stop { .. });
+    if !has_room && console.page.output.is_none() {
+        return Err("the command prints more lines; add a block with the mark `output`".into());
+    }
+    Ok(patterns::edits(chapter, block, rows))
+}
+
+/// Gives each of the `expected` lines its text for readers: its old text, or else a `real` line.
+fn new_rows(
+    chapter: &Chapter,
+    block: &Block,
+    console: &Console,
+    old: &[Row],
+    expected: &[String],
+    real: &[String],
+) -> Result<Vec<Row>, String> {
+    let examples = patterns::examples(expected, real, console.how, &block.rules);
+    // An author who shows readers wildcards keeps them, unless the page follows a record.
+    let shows_wildcards =
+        !chapter.is_recorded && old.iter().any(|row| wildcards::has_wildcard(&row.shown));
+    let (mut old, mut rows) = (old.iter(), Vec::new());
+    for (pattern, example) in expected.iter().zip(examples) {
+        let mut rest = old.clone();
+        if let Some(kept) = rest.find(|row| row.pattern == *pattern) {
+            old = rest;
+            rows.push(kept.clone());
+            continue;
         }
 
-        let commands = !matches!(console.mode, Mode::Stop { .. });
-        let lines = quote::body(new.expected, Frame { mark: &block.frame.mark, commands });
-        let lines = lines.iter().map(|line| block.frame.indented(line)).collect();
-        edits.push(Edit { at: chapter.source.at(step.first), remove: step.expected.len(), lines });
+        let pattern = quote::in_frame(pattern, frame(block, console));
+        let is_wanted = !shows_wildcards || !wildcards::has_wildcard(&pattern);
+        let shown = example.filter(|line| is_wanted && can_show(block, console, line));
+        let shown = shown.unwrap_or(&pattern).clone();
+        if is_syntax(block, console, &shown) {
+            return Err(format!("the page cannot show `{shown}` as output; write `...`"));
+        }
+        rows.push(Row { pattern, shown });
     }
-    Ok(edits)
+    Ok(rows)
+}
+
+fn frame<'b>(block: &'b Block, console: &'b Console) -> Frame<'b> {
+    let output = console.page.output.as_ref();
+    Frame { mark: &output.unwrap_or(&block.frame).mark, commands: output.is_none() }
+}
+
+/// Whether a page would read a real line of output as that line.
+pub(crate) fn can_show(block: &Block, console: &Console, line: &str) -> bool {
+    quote::in_frame(&quote::printed(line), frame(block, console)) == line
+        && !is_syntax(block, console, line)
+}
+
+/// Whether a line would be typed, or would end the comment that holds the block.
+fn is_syntax(block: &Block, console: &Console, line: &str) -> bool {
+    let has_name = |line: &str| NamedPrompt::of(line).is_some();
+    let is_typed = (has_name(line) && block.frame.body.iter().take(1).any(|first| has_name(first)))
+        || console.page.prompt.as_ref().is_some_and(|prompt| prompt.is_match(&format!("{line} ")));
+    (is_typed && console.page.output.is_none()) || (block.hide && line.contains("-->"))
 }
 
 /// How many expected lines match any line.
@@ -266,10 +335,10 @@ pub(crate) fn long_waits(chapter: &Chapter, new: &BTreeSet<usize>) -> Vec<String
 }
 
 /// Whether the expected output of a step stays, after these two runs.
-fn is_kept(chapter: &Chapter, block: &Block, step: &Step, runs: [&StepRecord; 2]) -> bool {
+fn is_kept(block: &Block, step: &Step, runs: [&StepRecord; 2]) -> bool {
     let Some(console) = block.console().filter(|_| !unchecked(block, step)) else { return true };
-    // An empty subset matches everything, but a page of version 2 would show nothing.
-    let shows_nothing = chapter.header.dialect.shows_real_values
+    // An empty subset matches everything, but the page would show nothing.
+    let shows_nothing = !console.steps.iter().any(Step::expects_text)
         && step.expected.is_empty()
         && !runs[0].lines.is_empty();
     !shows_nothing && runs.iter().all(|got| is_right(console, step, &got.lines))
@@ -287,11 +356,7 @@ fn unasked_error(block: &Block, seen: &Seen) -> Option<String> {
 }
 
 /// Fails if new output would replace the lines that a reader types into a program.
-pub(super) fn check_no_dialogue(
-    chapter: &Chapter,
-    step: &Step,
-    got: &StepRecord,
-) -> Result<(), String> {
+fn check_no_dialogue(step: &Step, got: &StepRecord) -> Result<(), String> {
     static TYPED: LazyLock<Regex> = LazyLock::new(|| {
         let prompt = r"[\w\[][^\s<>]*(?: \S+\])?[>#$]|[>#]|>>>|\(\w*db\)|(?:\(\S+\))?\s*\$";
         // An indented flag is the rest of a command that lacks its backslash.
@@ -302,50 +367,28 @@ pub(super) fn check_no_dialogue(
     if got.lines.iter().any(|line| is_typed(&line)) {
         return Ok(());
     }
-    let next = match chapter.header.dialect.has_marks {
-        true => "start a command with `$ `, mark a dialogue with `run prompt='REGEX'`",
-        false => "give it to the command in a here-document",
-    };
+    let next = "start a command with `$ `, mark a dialogue with `run prompt='REGEX'`";
     Err(format!("nothing has typed `{line}`; {next}, or remove the line"))
 }
 
-/// Computes the edits that give an ID to each block that has run well and needs one. `taken` holds
-/// the IDs of the whole book.
-pub(crate) fn ids(chapter: &Chapter, seen: &Outputs, taken: &BTreeSet<&str>) -> Vec<Edit> {
-    let plain = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '-' };
-    let stem: String = chapter.name.chars().map(plain).collect();
-    let free = (1..).map(|number| format!("{stem}-{number}")).filter(|id| !taken.contains(&**id));
-    let blocks = seen.iter().map(|(index, seen)| (&chapter.blocks[*index], seen));
-    let blocks = blocks.filter(|(it, seen)| {
-        chapter.header.dialect.is_recorded
-            && it.id.is_none()
-            && it.has_result()
-            && !has_failed(it, seen)
-    });
-    let edit = |((block, _), id): ((&Block, &Seen), String)| {
-        let line = chapter.source.lines[block.span.0].trim_end();
-        let line = match line.strip_suffix('}').map(str::trim_end) {
-            Some(start) if start.ends_with('{') => format!("{start}id={id}}}"),
-            Some(start) => format!("{start} id={id}}}"),
-            None => format!("{line} {{id={id}}}"),
-        };
-        Edit { at: block.at.clone(), remove: 1, lines: vec![line] }
-    };
-    blocks.zip(free).map(edit).collect()
-}
-
-/// The positions of the blocks of version 2 that have neither output nor a record.
-pub(crate) fn new_blocks(chapter: &Chapter, record: &ChapterRecord) -> BTreeSet<usize> {
-    let is_new = |block: &Block| {
-        let Action::Console(console) = &block.action else { return false };
-        block.has_result()
-            && console.steps.iter().all(|step| step.expected.is_empty())
+/// Lets a recorded chapter collect the output of each transcript that has neither output nor a
+/// record. Returns their positions.
+pub(crate) fn collect_new(chapter: &mut Chapter, record: &ChapterRecord) -> BTreeSet<usize> {
+    let mut new = BTreeSet::new();
+    for (index, block) in chapter.blocks.iter_mut().enumerate() {
+        let Action::Console(console) = &mut block.action else { continue };
+        let has_no_output =
+            |step: &Step| step.expected.is_empty() && step.layout == Layout::Visible;
+        if (chapter.is_recorded && block.key.is_some() && !block.hide)
+            && (console.page.has_prompts && console.page.output.is_none())
+            && console.steps.iter().all(has_no_output)
             && record.blocks.iter().all(|known| known.fence != block.digest)
-    };
-    let blocks = chapter.blocks.iter().enumerate();
-    let dialect = chapter.header.dialect;
-    let takes_any_output = dialect.is_recorded && !dialect.is_explicit;
-    blocks.filter(|(_, block)| takes_any_output && is_new(block)).map(|(index, _)| index).collect()
+        {
+            console.steps.iter_mut().for_each(|step| step.is_checked = true);
+            new.insert(index);
+        }
+    }
+    new
 }
 
 /// Returns the new expected output of a step, updated to match `actual`. Where possible, lines that
@@ -360,7 +403,13 @@ fn merged(
     volatile: &Volatile<'_>,
 ) -> Vec<String> {
     // Only outputs of the same length can be compared line by line.
-    let second = if second.len() == actual.len() { second } else { actual };
+    let mut second = if second.len() == actual.len() { second } else { actual };
+    let partners: Vec<String>;
+    if console.how == Match::Unordered {
+        let pairs = actual.iter().zip(order::partners(actual, second));
+        partners = pairs.map(|(line, partner)| partner.unwrap_or(line).clone()).collect();
+        second = &partners;
+    }
     let both = |(one, other): (&String, &String)| {
         let line = volatile.masked(&varying::pattern(one, other));
         if varying::is_blind(&line) { varying::form(one, other).unwrap_or(line) } else { line }
@@ -372,20 +421,22 @@ fn merged(
             let other = json(second).filter(|other| other.len() == one.len());
             return all(&one, other.as_ref().unwrap_or(&one));
         }
-        (Match::Unordered, _) => {
-            let pairs = actual.iter().zip(order::partners(actual, second));
-            return pairs.map(|(line, partner)| both((line, partner.unwrap_or(line)))).collect();
-        }
         (_, None) => return all(actual, second),
         (_, Some(pattern)) => pattern,
     };
     let written = |line: usize| both((&actual[line], &second[line]));
     let was_empty = step.expected.is_empty();
     let mut lines = Vec::new();
-    for op in pattern.align(actual) {
+    // Positions say little if the order is free, or if other lines may stand between.
+    let is_loose = console.how != Match::Exact && console.labels.is_empty() && !was_empty;
+    let ops = match is_loose {
+        true => loose_changes(&pattern, &step.expected, actual, console.how),
+        false => pattern.align(actual),
+    };
+    for op in ops {
         match op {
             Op::Keep(at, line)
-                if console.how == Match::Exact && !pattern.fits(at, &second[line]) =>
+                if console.how != Match::Subset && !pattern.fits(at, &second[line]) =>
             {
                 lines.push(written(line));
             }
@@ -411,6 +462,30 @@ fn merged(
         }
     }
     lines
+}
+
+/// Gives each wrong line the most similar one that is left.
+fn loose_changes(pattern: &Pattern, expected: &[String], actual: &[String], how: Match) -> Vec<Op> {
+    let mut left: Vec<usize> = (0..actual.len()).collect();
+    let mut ops = Vec::new();
+    for (at, text) in expected.iter().enumerate() {
+        ops.push(match left.iter().position(|line| pattern.fits(at, &actual[*line])) {
+            Some(found) => Op::Keep(at, left.remove(found)),
+            None if text == "..." => Op::Gap(at, 0, 0),
+            None => Op::Drop(at),
+        });
+    }
+    for op in &mut ops {
+        let Op::Drop(at) = *op else { continue };
+        let distance = |it: &usize| strsim::levenshtein(&expected[at], &actual[left[*it]]);
+        if let Some(found) = (0..left.len()).min_by_key(distance) {
+            *op = Op::Replace(at, left.remove(found));
+        }
+    }
+    if how == Match::Unordered && !expected.iter().any(|line| line == "...") {
+        ops.extend(left.into_iter().map(Op::Insert));
+    }
+    ops
 }
 
 fn has_same_words(expected: &str, actual: &str) -> bool {
@@ -458,15 +533,15 @@ mod tests {
 
     use super::*;
     use crate::document::redact::Memory;
-    use crate::document::tests::{chapter, second_version};
-    use crate::document::{Rules, source};
+    use crate::document::tests::{chapter, on_machines, page};
+    use crate::document::{Rules, edit};
     use crate::judge::accept::renew::{drop_outdated, record};
     use crate::judge::stale;
     use crate::record::real;
 
     #[test]
     fn changed_table_is_written_with_aligned_columns() {
-        let chapter = chapter("```console {node=h1 id=a}\n$ ls\na  1\nb  2\n```\n").unwrap();
+        let chapter = chapter("@run id=a\n```console\n$ ls\na  1\nb  2\n```\n").unwrap();
         let Action::Console(console) = &chapter.blocks[0].action else { panic!("no console") };
         let actual = ["a     1", "long  2"].map(String::from);
         let volatile = Volatile::default();
@@ -478,7 +553,7 @@ mod tests {
         let rules = Rules::parse("").unwrap();
         let line = |line: &str| match line.strip_suffix(':') {
             Some(node) => real::Line::label(node),
-            None => real::Line::of(rules.pieces(line, &[], &mut Memory::default())),
+            None => real::Line::of(rules.pieces(line, &mut Memory::default())),
         };
         let lines = text.lines().map(str::to_owned).collect();
         let steps = vec![StepRecord { lines, ..StepRecord::default() }];
@@ -487,7 +562,15 @@ mod tests {
     }
 
     fn block(words: &str, expected: &str) -> Chapter {
-        second_version(&format!("```console {{id=a {words}}}\n$ x\n{expected}```\n")).unwrap()
+        let text = format!("@run id=a {words}\n```console\n$ x\n{expected}```\n");
+        let mut chapter = on_machines(&text).unwrap();
+        collect_new(&mut chapter, &ChapterRecord::default());
+        chapter
+    }
+
+    fn accepted(chapter: &Chapter, one: &str, other: &str) -> Chapter {
+        let edits = edits(chapter, &run(one), &run(other));
+        page(&edit::apply(&chapter.source.text(), &Vec::from_iter(&edits))).unwrap()
     }
 
     fn passes(chapter: &Chapter, text: &str) -> bool {
@@ -495,13 +578,16 @@ mod tests {
     }
 
     #[test]
-    fn block_with_an_include_is_not_edited() {
-        let page =
-            "<!-- quorate: language = 2 -->\n```console\n$ x\n{{#include out}}\n```\nProse\n";
-        let read = |path: &str| Ok(if path == "out" { "1\n2\n3\n" } else { page }.to_owned());
-        let source = source::load("a.md", &read).unwrap();
-        let chapter = crate::document::chapter("a", source, &toml::Table::new()).unwrap();
-        assert_eq!(edits(&chapter, &run("new"), &BTreeMap::new()), []);
+    fn real_values_are_shown_and_patterns_go_into_a_comment() {
+        let first = accepted(&block("", ""), "up 1\nup 12\nat 10:11:12", "up 1\nup 7\nat 10:11:13");
+        let text = "up 12\nat 10:11:12\n```\n<!-- quorate: expect\nup 1\nup [..]\nat [..]\n-->\n";
+        assert!(first.source.text().ends_with(text), "{}", first.source.text());
+        assert!(
+            passes(&first, "up 1\nup 3\nat 09:00:00") && !passes(&first, "up 2\nup 3\nat 09:00:00")
+        );
+
+        let second = accepted(&first, "down", "down");
+        assert!(second.source.text().ends_with("$ x\ndown\n```\n"), "{}", second.source.text());
     }
 
     #[test]
@@ -519,9 +605,8 @@ mod tests {
         for (one, other, later) in
             [("12", "149", "7"), ("03 Jan 2027", "03 Jan 2027", "14 Feb 2028")]
         {
-            let edits = edits(&block("", ""), &run(one), &run(other));
-            let chapter = block("", &(edits[0].lines.join("\n") + "\n"));
-            assert!(passes(&chapter, later) && !passes(&chapter, "no such file"), "{edits:?}");
+            let chapter = accepted(&block("", ""), one, other);
+            assert!(passes(&chapter, later) && !passes(&chapter, "no such file"), "{one}");
         }
     }
 
@@ -554,8 +639,7 @@ mod tests {
 
     #[test]
     fn json_with_a_number_that_differs_passes_after_accept() {
-        let edits = edits(&block("match=json", ""), &run("{\"pid\":1}"), &run("{\"pid\":2}"));
-        let chapter = block("match=json", &(edits[0].lines.join("\n") + "\n"));
+        let chapter = accepted(&block("match=json", ""), "{\"pid\":1}", "{\"pid\":2}");
         assert!(passes(&chapter, "{\"pid\":3}") && !passes(&chapter, "{\"uid\":3}"));
     }
 
@@ -569,7 +653,7 @@ mod tests {
             assert!(passes(&chapter, right) && !passes(&chapter, swapped));
         }
         let chapter = block("node=all match=subset", "primary\n");
-        let steps = renew::steps(&chapter, &chapter.blocks[0], &run(right)[&0]);
+        let steps = renew::steps(&chapter.blocks[0], &run(right)[&0]);
         assert_eq!(steps[0].varies, ["0:0..3", "2:0..2"]);
     }
 
@@ -577,11 +661,12 @@ mod tests {
     fn record_is_stale_with_other_nodes_or_a_new_secret() {
         let (mut chapter, seen) = (block("", "key [..]\n"), run("key 12"));
         let (mut old, files) = (ChapterRecord::default(), BTreeMap::new());
-        drop_outdated(&chapter, &seen, &Rules::parse("").unwrap(), &mut old);
+        drop_outdated(&chapter, &seen, &mut old);
         let record = record(&chapter, &seen, &old, &files);
         assert_eq!(stale::of_chapter(&chapter, &record, &files), []);
         let rule = "[[rule]]\nname = 'r'\nregex = 'key (.+)'\nstem = 'KEY'\nhide = true\n";
-        assert_eq!(stale::secrets(&chapter, &record, &Rules::parse(rule).unwrap()).len(), 1);
+        chapter.blocks[0].rules = Rules::parse(rule).unwrap();
+        assert_eq!(stale::secrets(&chapter, &record).len(), 1);
         chapter.header.names.pop();
         let drifts = stale::of_chapter(&chapter, &record, &files);
         assert_eq!(drifts[0].what, "was recorded on other nodes: web, db with Debian 13");

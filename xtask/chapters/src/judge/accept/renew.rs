@@ -1,8 +1,6 @@
 //! Merges a run into the record of its chapter. What is still right stays as it is.
 
-use crate::document::block::Fence;
-use crate::document::{Action, Block, Chapter, Rules, Step};
-use crate::judge::compare::{fits, recorded};
+use crate::document::{Action, Block, Chapter, Step};
 use crate::record::{
     self, BlockRecord, ChapterRecord, Files, Outputs, Seen, StepRecord, real, recording, timeline,
     topology,
@@ -18,13 +16,13 @@ pub(crate) fn record(
 ) -> ChapterRecord {
     let mut blocks = Vec::new();
     for (index, block) in chapter.blocks.iter().enumerate() {
-        let (Some(id), true) = (block.id.as_deref(), recorded(block)) else { continue };
+        let Some(id) = block.key.as_deref() else { continue };
         let before = old.blocks.iter().find(|record| record.id == id);
-        let kept = before.filter(|record| still_good(chapter, block, record, seen.get(&index)));
+        let kept = before.filter(|record| still_good(block, record, seen.get(&index)));
         match (kept, seen.get(&index)) {
             (Some(record), _) => blocks.push(record.clone()),
             (None, Some(seen)) => {
-                let steps = steps(chapter, block, seen);
+                let steps = steps(block, seen);
                 blocks.push(BlockRecord {
                     fence: block.digest.clone(),
                     id: id.to_owned(),
@@ -40,21 +38,20 @@ pub(crate) fn record(
         }
     }
     let fences = fences(chapter, seen, &old.fences);
-    let schema = record::schema(chapter.header.language);
     ChapterRecord {
         blocks,
         chapter: chapter.name.clone(),
         fences,
         files: files.clone(),
         nodes: old.nodes.clone(),
-        schema,
+        schema: record::SCHEMA,
     }
 }
 
 /// What the record keeps of a block's output.
-pub(super) fn steps(chapter: &Chapter, block: &Block, seen: &Seen) -> Vec<StepRecord> {
+pub(super) fn steps(block: &Block, seen: &Seen) -> Vec<StepRecord> {
     match &block.action {
-        Action::Console(console) if chapter.header.dialect.shows_real_values => {
+        Action::Console(console) => {
             let steps = console.steps.iter().zip(&seen.steps).zip(&seen.real);
             steps.map(|((step, got), lines)| real::record(console, step, got, lines)).collect()
         }
@@ -62,33 +59,29 @@ pub(super) fn steps(chapter: &Chapter, block: &Block, seen: &Seen) -> Vec<StepRe
     }
 }
 
-/// Drops the records of version 2 that this run must replace, although their blocks are unchanged.
+/// Drops the records that this run must replace, although their blocks are unchanged.
 /// The nodes may have changed, or a rule may now hide one of their values. Or another block gets
 /// new IDs, and the page would show two IDs for one thing. Also notes the nodes of this run.
-pub(crate) fn drop_outdated(
-    chapter: &Chapter,
-    seen: &Outputs,
-    rules: &Rules,
-    old: &mut ChapterRecord,
-) {
-    if old.schema != record::schema(chapter.header.language) || old.has_other_nodes(&chapter.header)
-    {
+pub(crate) fn drop_outdated(chapter: &Chapter, seen: &Outputs, old: &mut ChapterRecord) {
+    if old.has_other_nodes(&chapter.header) {
         (old.blocks, old.fences, old.nodes) = (Vec::new(), Vec::new(), None);
-    }
-    if !chapter.header.dialect.shows_real_values {
-        return;
     }
     let ran = || seen.iter().map(|(index, seen)| (&chapter.blocks[*index], seen));
     let has_run = |record: &BlockRecord| ran().any(|(block, _)| block.digest == record.fence);
-    old.blocks.retain(|record| !has_run(record) || !record.has_secret(&chapter.name, rules));
-    let is_from_this_run =
-        |record: &BlockRecord| ran().any(|(block, _)| block.id.as_ref() == Some(&record.id));
+    old.blocks.retain(|record| {
+        !ran().any(|(block, _)| block.digest == record.fence && record.has_secret(&block.rules))
+    });
+    // The record of a block that has left the chapter is dropped anyway.
+    let is_from_this_run = |record: &BlockRecord| {
+        let own = chapter.blocks.iter().position(|block| block.key.as_ref() == Some(&record.id));
+        own.is_none_or(|index| seen.contains_key(&index))
+    };
     if !seen.is_empty() && old.blocks.iter().all(is_from_this_run) {
         old.nodes = Some(record::nodes(&chapter.header));
     }
-    let is_numbered = |name: &String| rules.is_numbered(name);
+    let is_numbered = |name: &String| chapter.rules.is_numbered(name);
     let brings_ids = ran().any(|(block, seen)| {
-        recorded(block)
+        block.key.is_some()
             && seen.rules.iter().any(is_numbered)
             && old.blocks.iter().all(|record| record.fence != block.digest)
     });
@@ -103,17 +96,20 @@ pub(crate) fn drop_outdated(
 /// missing, the block is reported as changed until it has run.
 fn fences(chapter: &Chapter, seen: &Outputs, old: &[String]) -> Vec<String> {
     let mut old = old.iter();
-    let mut good = |fence: &&Fence| {
-        let mut rest = old.clone();
-        if rest.any(|known| *known == fence.digest) {
-            old = rest;
-            return true;
+    let mut digests = Vec::new();
+    for (index, block) in chapter.blocks.iter().enumerate() {
+        if block.span.0 >= chapter.own_lines() {
+            continue;
         }
-        let block = chapter.blocks.iter().position(|block| block.at == fence.at);
-        block.is_none_or(|at| seen.contains_key(&at) || !runs(&chapter.blocks[at]))
-    };
-    let good = chapter.fences.iter().filter(|fence| good(fence));
-    good.map(|fence| fence.digest.clone()).collect()
+        let mut rest = old.clone();
+        if rest.any(|known| *known == block.digest) {
+            old = rest;
+        } else if runs(block) && !seen.contains_key(&index) {
+            continue;
+        }
+        digests.push(block.digest.clone());
+    }
+    digests
 }
 
 /// Whether a block acts on the nodes, either to modify them or to query them.
@@ -125,12 +121,8 @@ fn runs(block: &Block) -> bool {
 }
 
 /// Whether the recorded output of a code block is still valid. It is invalid if someone has edited
-/// the block or the recording. Some kinds of block have a further requirement:
-///
-/// - If the block runs commands, the recording must match the expected output in the chapter.
-/// - If the block's picture or table was just generated again, the recording must match the new
-///   version.
-fn still_good(chapter: &Chapter, block: &Block, record: &BlockRecord, seen: Option<&Seen>) -> bool {
+/// the block or the recording. A picture or a table must also match the one that was just made.
+fn still_good(block: &Block, record: &BlockRecord, seen: Option<&Seen>) -> bool {
     if record.fence != block.digest || record.output != BlockRecord::output_digest(&record.steps) {
         return false;
     }
@@ -147,10 +139,7 @@ fn still_good(chapter: &Chapter, block: &Block, record: &BlockRecord, seen: Opti
         return record.steps.first().is_some_and(|then| same(&then.lines, &now.lines));
     };
     let good = |(step, got): (&Step, &StepRecord)| {
-        step.command == got.command
-            && step.exit.is_none_or(|exit| exit == got.exit)
-            // A record of version 2 has real values, which the chapter need not match.
-            && (chapter.header.dialect.shows_real_values || fits(console, step, &got.lines))
+        step.command == got.command && step.exit.is_none_or(|exit| exit == got.exit)
     };
     console.steps.len() == record.steps.len() && console.steps.iter().zip(&record.steps).all(good)
 }

@@ -6,8 +6,6 @@
 
 pub(crate) mod prose;
 
-use std::borrow::Cow;
-
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
@@ -15,9 +13,7 @@ use serde::Serialize;
 use super::chapter::Sources;
 use super::escape;
 use crate::document::block::Role as StepRole;
-use crate::document::{
-    Action, Block, Chapter, Console, Language, Making, Mode, Place, markup, source,
-};
+use crate::document::{Action, Block, Chapter, Console, Making, Mode, Place, markup, source};
 use crate::project::{Page, Project, as_word, checked, git, inputs, records};
 use crate::render::{self};
 
@@ -55,26 +51,22 @@ struct Part {
 
 pub(crate) fn of(project: &Project, all: &[Page], page: &Page) -> anyhow::Result<Text> {
     let chapter = &page.chapter;
-    let is_recorded = chapter.header.dialect.is_recorded;
+    let is_recorded = chapter.is_recorded;
     let sources = Sources {
         record: &records::read_for(project, chapter)?,
         files: &inputs::files(project, chapter),
-        rules: &records::rules(project, Language::One)?,
         stamp: None,
         checked: if is_recorded { None } else { checked::record(project, chapter) },
-        is_draft: true,
         replayed: render::replayed(project, all, chapter)?,
     };
 
     let mut blocks = Vec::new();
     for block in &chapter.blocks {
         let role = Role::of(chapter, block);
-        let is_only_a_mark =
-            matches!(block.action, Action::Event { .. } | Action::Picture(_) | Action::Provenance);
         let markdown = if block.hide {
-            render::chapter::setup(block, chapter.header.dialect)
-        } else if is_recorded || is_only_a_mark {
-            render::chapter::html(chapter, block, &sources)
+            render::chapter::setup(block)
+        } else if chapter.redraws(block) || matches!(block.action, Action::Event { .. }) {
+            render::chapter::html(block, &sources)
         } else {
             as_written(chapter, block)
         };
@@ -83,7 +75,7 @@ pub(crate) fn of(project: &Project, all: &[Page], page: &Page) -> anyhow::Result
             Action::Console(Console { mode: Mode::Stop { .. }, .. }) => "Stop the command",
             _ => "Run",
         };
-        let file = if role == Role::File { of_file(project, chapter, block) } else { None };
+        let file = if role == Role::File { of_file(project, block) } else { None };
         let html = prose::html(&markdown, &|_| None);
         blocks.push(Part {
             id: block.label(),
@@ -95,7 +87,7 @@ pub(crate) fn of(project: &Project, all: &[Page], page: &Page) -> anyhow::Result
         });
     }
 
-    let markdown = prose::with_places(&lines(project, page), &chapter.blocks);
+    let markdown = prose::with_places(chapter);
     Ok(Text {
         html: prose::html(&markdown, &|address| image(project, page, address)),
         blocks,
@@ -107,28 +99,17 @@ pub(crate) fn of(project: &Project, all: &[Page], page: &Page) -> anyhow::Result
     })
 }
 
-/// The Markdown of a page.
-pub(crate) fn lines<'p>(project: &Project, page: &'p Page) -> Cow<'p, [String]> {
-    let own = &page.chapter.source.lines[..page.chapter.own_lines()];
-    // A page is loaded as empty if only mdBook can resolve its includes.
-    if own.iter().all(String::is_empty) {
-        let text = project.read(&file_of(project, page)).unwrap_or_default();
-        return text.lines().map(str::to_owned).collect();
-    }
-    Cow::Borrowed(own)
-}
-
 fn file_of(project: &Project, page: &Page) -> String {
     if project.is_book() { project.page_path(&page.path) } else { page.path.clone() }
 }
 
 /// The text that a block saves in a file.
-pub(crate) fn of_file(project: &Project, chapter: &Chapter, block: &Block) -> Option<String> {
+pub(crate) fn of_file(project: &Project, block: &Block) -> Option<String> {
     let Action::File(file) = &block.action else { return None };
     if file.is_inline {
         return Some(block.frame.body.join("\n") + "\n");
     }
-    String::from_utf8(inputs::read(project, chapter, &file.path).ok()?).ok()
+    String::from_utf8(inputs::read_shown(project, &file.path).ok()?).ok()
 }
 
 /// The commands of a block, if the reader may change them. They must run in a shell on a node.
@@ -151,6 +132,7 @@ pub(crate) fn editable_commands(block: &Block) -> Option<String> {
 /// Renders a block that has no record.
 fn as_written(chapter: &Chapter, block: &Block) -> String {
     let place = match &block.action {
+        Action::NotRun(reason) if reason.is_empty() => "not run".to_owned(),
         Action::NotRun(reason) => format!("not run: {reason}"),
         Action::File(file) => {
             format!("{} {}", block.place_name(), file.to.as_deref().unwrap_or_default())

@@ -9,7 +9,7 @@ use regex::Regex;
 
 use crate::document::marks::after_front_matter;
 use crate::document::markup::Part;
-use crate::document::{Block, source};
+use crate::document::{Chapter, ONLY_PLAIN, source};
 
 /// The indentation of the text in a tab or an admonition of MkDocs.
 const BOX_INDENT: &str = "    ";
@@ -43,7 +43,8 @@ pub(crate) fn parts(summary: &str) -> BTreeMap<String, String> {
 }
 
 /// Replaces each block with an empty element that has its position, and drops the marks.
-pub(crate) fn with_places(lines: &[String], blocks: &[Block]) -> String {
+pub(crate) fn with_places(chapter: &Chapter) -> String {
+    let (lines, blocks) = (&chapter.source.lines[..chapter.own_lines()], &chapter.blocks);
     let starts = BTreeMap::from_iter(blocks.iter().enumerate().map(|(at, it)| (it.span.0, at)));
     let mut kept = Vec::new();
     let mut at = after_front_matter(lines);
@@ -53,7 +54,9 @@ pub(crate) fn with_places(lines: &[String], blocks: &[Block]) -> String {
             let frame = &blocks[*index].frame;
             kept.push(format!("{}<div data-block=\"{index}\"></div>", frame.prefix));
             kept.push(frame.indented(""));
-            last = blocks[*index].span.1;
+            let block = &blocks[*index];
+            let has_own_look = block.console().is_some() && !chapter.redraws(block);
+            last = if has_own_look { block.span.1 } else { block.extent.1 };
         } else if let Some(code) = Part::fence(lines, at) {
             last = code.span.1;
             kept.extend_from_slice(&lines[at..=last]);
@@ -62,7 +65,7 @@ pub(crate) fn with_places(lines: &[String], blocks: &[Block]) -> String {
             let block = starts.range(at..=comment.span.1).next();
             last = block.map_or(comment.span.1, |(start, _)| start - 1);
             kept.push(comment.frame.prefix);
-        } else {
+        } else if !lines[at].ends_with(ONLY_PLAIN) {
             kept.push(lines[at].clone());
         }
         at = last + 1;
@@ -131,7 +134,7 @@ mod tests {
     fn rendered(body: &str) -> String {
         let text = format!("---\ntitle: x\n---\n<!-- quorate: nodes = 1 -->\n{body}");
         let page = crate::document::marks::read("a.md", &text, &|_| Ok(String::new())).unwrap();
-        html(&with_places(&page.source.lines, &page.blocks), &|_| None).replace('\n', "")
+        html(&with_places(&page), &|_| None).replace('\n', "")
     }
 
     #[test]

@@ -11,13 +11,13 @@ fn engine_edit_survives_until_the_reader_replaces_it() {
     need_engine();
     let Some(mut page) = Page::blank() else { return };
     let book = book(
-        "```text {file=note.txt node=h1 to=/root/note}\n```\n\
-         ```text {file=later.txt node=h1 to=/root/note}\n```\n\
-         ```console {node=h1 id=show}\n$ true\n$ cat note\nlater\n```\n",
+        "<!-- quorate: file=note.txt to=/root/note -->\n```text\nfrom the book\n```\n\
+         <!-- quorate: file=later.txt to=/root/note -->\n```text\nlater\n```\n\
+         <!-- quorate: run id=show -->\n```console\n$ true\n$ cat note\nlater\n```\n",
     );
-    std::fs::write(book.path().join("later.txt"), "later\n").unwrap();
+    std::fs::write(book.path().join("src/later.txt"), "later\n").unwrap();
     let tour = Tour::start(tour_of(&book));
-    let [first, later, show] = ["note.txt", "later.txt", "show"].map(block);
+    let [first, later, show] = ["src/note.txt", "src/later.txt", "show"].map(block);
     page.0.go(&tour.url).unwrap();
     page.click(".edit");
     page.type_over("textarea", "book", "reader");

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::{PAGE, Page, Tour, book, tour_of, xtask};
 use crate::engine_cluster::{need_engine, wait_for};
 
-const FILE: &str = "```text {file=note.txt node=h1 to=/root/note}\n```\n";
+const FILE: &str = "<!-- quorate: file=note.txt to=/root/note -->\n```text\nfrom the book\n```\n";
 
 fn run(block: usize, edited: Option<&str>) -> Value {
     json!({"run": {"block": block, "edited": edited, "earlier": true}})
@@ -59,8 +59,10 @@ fn without_containers_nothing_runs() {
 #[ignore = "needs a container engine"]
 fn engine_text_of_the_reader_never_runs_on_the_machine() {
     need_engine();
-    let blocks = "```console {node=h1 id=a capture=WORD:(\\S+)}\n$ cat note\n...\n```\n\
-        ```console {host id=b}\n$ cargo xtask cluster cp h1:/root/note ${WORD}\n...\n```\n";
+    let blocks = "<!-- quorate: run id=a capture=WORD:(\\S+) -->\n\
+        ```console\n$ cat note\n...\n```\n\
+        <!-- quorate: run host id=b -->\n\
+        ```console\n$ cargo xtask cluster cp h1:/root/note ${WORD}\n...\n```\n";
     let book = book(&format!("{FILE}{blocks}"));
     let tour = Tour::start(tour_of(&book));
     let path = book.path().join("escaped");
@@ -77,7 +79,7 @@ fn engine_text_of_the_reader_never_runs_on_the_machine() {
     }
 
     assert!(!path.exists());
-    assert_eq!(std::fs::read(book.path().join("note.txt")).unwrap(), b"from the book\n");
+    assert_eq!(std::fs::read(book.path().join("src/note.txt")).unwrap(), b"from the book\n");
 }
 
 // tier: long
@@ -110,7 +112,7 @@ fn engine_markup_of_a_book_or_an_output_does_nothing() {
 "#;
     need_engine();
     let Some(mut page) = Page::blank() else { return };
-    let block = format!("```console {{node=h1 id=a}}\n$ echo '{OUTPUT}'\nother\n```\n");
+    let block = format!("<!-- quorate: run id=a -->\n```console\n$ echo '{OUTPUT}'\nother\n```\n");
     let book = book(&format!("{MARKUP}\n{block}"));
     let tour = Tour::start(tour_of(&book));
     // The copy of the markup must be harmless by itself.

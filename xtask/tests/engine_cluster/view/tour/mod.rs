@@ -32,10 +32,10 @@ fn book(body: &str) -> TempDir {
     std::fs::create_dir(book.path().join("src")).unwrap();
     let page = format!("<!-- quorate: nodes = 1, agent = \"manual\" -->\n# A\n\n{body}");
     for (file, text) in [
-        ("book.toml", "[preprocessor.quorate]\nlanguage = 2\n"),
+        ("book.toml", "[preprocessor.quorate]\n"),
         ("src/SUMMARY.md", "- [A](a.md)\n"),
         ("src/a.md", &page),
-        ("note.txt", "from the book\n"),
+        ("src/note.txt", "from the book\n"),
     ] {
         std::fs::write(book.path().join(file), text).unwrap();
     }

@@ -70,7 +70,7 @@ fn engine_tabs_reloads_and_kills_leave_no_stray_nodes() {
     need_engine();
     let Some(mut page) = Page::blank() else { return };
     let book = book(
-        "```console {node=h1 id=slow timeout=5m}\n\
+        "<!-- quorate: run id=slow timeout=5m -->\n```console\n\
          $ echo $((6 * 7)); until [ -e /go ]; do sleep 0.1; done; rm /go\n42\n```\n",
     );
     let mut tour = Tour::start(tour_of(&book));
@@ -180,7 +180,7 @@ mod timing {
         const ROUNDS: usize = 9;
         need_engine();
         let Some(mut page) = Page::blank() else { return };
-        let echo = |at| format!("```console {{node=h1 id=b{at}}}\n$ echo a\na\n```\n");
+        let echo = |at| format!("<!-- quorate: run id=b{at} -->\n```console\n$ echo a\na\n```\n");
         let book = book(&String::from_iter((0..ROUNDS).map(echo)));
         let tour = Tour::start(tour_of(&book));
         page.0.go(&tour.url).unwrap();

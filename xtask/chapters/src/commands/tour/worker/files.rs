@@ -38,7 +38,7 @@ impl Worker<'_> {
         if let Action::File(file) = &block.action
             && let Some(path) = &file.to
             && file.saving == Saving::Whole
-            && of_file(self.project, self.chapter, block).is_some()
+            && of_file(self.project, block).is_some()
         {
             let nodes = self.nodes_of(block).into_iter();
             return nodes.map(|node| NodeFile { node, path: path.clone() }).collect();
@@ -47,7 +47,7 @@ impl Worker<'_> {
     }
 
     pub(super) fn original(&self, block: &Block) -> String {
-        self.cluster.localise(&of_file(self.project, self.chapter, block).unwrap_or_default())
+        self.cluster.localise(&of_file(self.project, block).unwrap_or_default())
     }
 
     /// The texts of the page's files on the nodes that run.

@@ -26,10 +26,10 @@ use super::NEEDS_ALLOW_SYSTEMD;
 use super::edits::Versions;
 use super::protocol::{Assignment, Edit, Job, Mark, Order, Report, Verdict};
 use super::toolkit::ToolkitCommand;
-use super::transcript::{Secrets, Transcript, words};
-use crate::document::{Action, Block, Chapter, Mode, Place, Rules, Step, digest};
+use super::transcript::{Transcript, words};
+use crate::document::{Action, Block, Chapter, Mode, Place, Step, digest};
 use crate::judge::{Drift, Policy, Stop, compare};
-use crate::project::{Project, documents, inputs, records};
+use crate::project::{Project, documents, inputs};
 use crate::record::Seen;
 use crate::render::tour::editable_commands;
 use crate::run::cluster::Cluster as _;
@@ -74,7 +74,6 @@ pub fn run(project: &Project, allows_systemd: bool) -> anyhow::Result<ExitCode> 
     let worker = Worker {
         project,
         chapter,
-        rules: Arc::new(records::rules(project, chapter.header.language)?),
         cluster: Real::named(project, chapter, assignment.cluster)
             .inspect(crate::commands::report::new_nodes)?,
         allows_systemd,
@@ -91,7 +90,6 @@ pub fn run(project: &Project, allows_systemd: bool) -> anyhow::Result<ExitCode> 
 struct Worker<'a> {
     project: &'a Project,
     chapter: &'a Chapter,
-    rules: Arc<Rules>,
     cluster: Real,
     allows_systemd: bool,
     /// How many edits and typed commands the nodes have got.
@@ -153,13 +151,8 @@ impl Worker<'_> {
 
     fn transcript_of_block(&self, index: usize) -> Arc<Transcript> {
         let block = &self.chapter.blocks[index];
-        let secrets = Secrets {
-            rules: self.rules.clone(),
-            chapter: self.chapter.name.clone(),
-            block: block.id.clone().unwrap_or_default(),
-        };
         let nodes = self.nodes_of(block).len();
-        Transcript::new(Job::Block(index), self.reports.clone(), nodes, Some(secrets))
+        Transcript::new(Job::Block(index), self.reports.clone(), nodes, Some(block.rules.clone()))
     }
 
     fn nodes_of(&self, block: &Block) -> Vec<String> {
@@ -309,10 +302,9 @@ impl Worker<'_> {
             block.frame.body = text.lines().map(str::to_owned).collect();
         }
         let run = Run {
-            rules: &self.rules,
             read: &|path| match file {
                 Some(text) => Ok(text.as_bytes().to_vec()),
-                None => inputs::read(self.project, self.chapter, path),
+                None => inputs::read_shown(self.project, path),
             },
             policy: &self.policy(),
             blocks: turn.index..turn.index + 1,

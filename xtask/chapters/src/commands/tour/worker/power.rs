@@ -116,7 +116,7 @@ impl Worker<'_> {
                 bail!(
                     "{node} has shut down again, because its agent cannot start: {}. Correct the \
                      file with Edit and Apply, and then start {node}.",
-                    self.rules.shown(&error, &[&self.chapter.name])
+                    self.chapter.rules.shown(&error)
                 );
             }
         }

@@ -1,10 +1,9 @@
-//! Knows the programs that a text is about, so that no block that calls one goes unnoticed.
+//! Knows the programs that a text is about, so that a draft takes their calls for commands.
 
 use std::collections::BTreeSet;
 
-use super::markup::{self, Part};
-use super::syntax::{self, Command};
-use super::{Block, Header, Role};
+use crate::document::Header;
+use crate::document::syntax::{self, Command};
 
 /// Sentences and other languages start with these commands too.
 const COMMON_WORDS: &str = "alias case date env exit export false file find for function help \
@@ -22,17 +21,6 @@ pub(crate) struct OwnPrograms {
 }
 
 impl OwnPrograms {
-    pub(crate) fn of(header: &Header, blocks: &[Block]) -> OwnPrograms {
-        let mut own = OwnPrograms::default();
-        own.add_header(header);
-        for step in blocks.iter().filter_map(Block::console).flat_map(|it| &it.steps) {
-            if step.role != Role::Typed {
-                own.add_command(&step.command);
-            }
-        }
-        own
-    }
-
     pub(crate) fn add_header(&mut self, header: &Header) {
         let Some(machines) = &header.machines else { return };
         for path in &machines.programs {
@@ -66,13 +54,6 @@ impl OwnPrograms {
     /// Whether a line starts one of the programs.
     pub(crate) fn are_called_by(&self, line: &str) -> bool {
         calls(line, &|name| self.is_installed(name) || self.used.contains(name))
-    }
-
-    /// Whether any line starts one of the project's programs, or the first line another known one.
-    pub(crate) fn are_called_in(&self, code: &Part) -> bool {
-        let body = &code.frame.body;
-        (code.is_bare() && self.are_called_by(&markup::first_command(body)))
-            || body.iter().any(|line| calls(line, &|name| self.is_installed(name)))
     }
 
     fn is_installed(&self, program: &str) -> bool {
