@@ -318,7 +318,7 @@ fn messages_of_a_reader_hide_the_output() {
 
 #[test]
 #[ignore = "needs age"]
-fn edit_creates_a_private_file_for_a_secret_in_language_3() {
+fn edit_creates_a_private_file_for_a_secret() {
     let Some(age) = Age::key() else { return };
     let text = "graph: g
 vars: {pw: }
@@ -340,8 +340,7 @@ resources:
         let mut agent = site.agent(&[&[age.flag().as_str()], &ONCE[..]].concat());
         assert_eq!(agent.exit_code(), 0, "{}", agent.log());
         let mode = |name| site.path(name).metadata().unwrap().mode() & 0o777;
-        let secret = if language == 3 { 0o600 } else { 0o644 };
-        assert_eq!(["line", "both", "given", "open"].map(mode), [secret, secret, 0o644, 0o644]);
+        assert_eq!(["line", "both", "given", "open"].map(mode), [0o600, 0o600, 0o644, 0o644]);
     }
 }
 

@@ -32,19 +32,19 @@ fn setting_edits_a_file_that_is_written_once() {
 }
 
 #[test]
-fn force_false_gets_a_warning() {
+fn force_false_is_refused() {
     let site = with(&[]);
     edit(&site, "resources: {file: [{name: /f, content: '{{ me.host }}', force: false}]}");
-    quorate(&["check", &site.fill("DIR/site.yaml")]).exits(0).says("write `once: true`");
+    quorate(&["check", &site.fill("DIR/site.yaml")]).exits(1).says("write `once: true`");
 }
 
 #[test]
-fn source_from_a_vault_gets_a_warning() {
+fn source_from_a_vault_is_refused() {
     let site = with(&[]);
     site.write("key", "$ANSIBLE_VAULT;1.1;AES256\n6162\n");
     edit(&site, "resources: {file: [{name: /f, source: key}]}");
     quorate(&["check", &site.fill("DIR/site.yaml")])
-        .exits(0)
+        .exits(1)
         .says("encrypted with Ansible's vault");
 }
 

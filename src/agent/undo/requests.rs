@@ -83,12 +83,12 @@ impl Preview {
         changed: &[&Vertex],
     ) -> Option<ResourceId> {
         let path = Path::new(&entries.first()?.claim.object);
-        let unpacked = entries.iter().find(|entry| entry.kind == ARCHIVE);
+        let unpacked = entries.iter().find_map(Entry::unpacked_into);
         for vertex in changed {
             // Another archive in the same directory is an upgrade.
-            if let Some(unpacked) = unpacked
+            if let Some(directory) = unpacked
                 && vertex.id.kind() == ARCHIVE
-                && vertex.resource.hints().path == Some(unpacked.claim.object.as_str().into())
+                && vertex.resource.hints().path == Some(directory.into())
             {
                 return Some(vertex.id.clone());
             }

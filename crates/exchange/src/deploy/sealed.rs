@@ -259,7 +259,10 @@ mod tests {
     fn stored_sample_opens_only_for_its_readers() {
         let sample = include_str!("../../../../tests/compat/sealed-1.json");
         let stored = Sealed::of(&directory(&[(SEALED_FILE, sample)]));
-        assert_eq!(stored, sealed(), "{}", serde_json::to_string(&sealed()).unwrap());
+        // The sample is from before a seal noted the flaws of its secret.
+        let mut wanted = sealed();
+        wanted.secrets.values_mut().for_each(|entry| entry.flaw = None);
+        assert_eq!(stored, wanted);
         assert_eq!(stored.open(&host(2), &key(2))["pw.age"], "a: b\n");
         for (name, seed) in [(3, 3), (1, 2), (3, 1)] {
             assert_eq!(stored.open(&host(name), &key(seed)), BTreeMap::new());

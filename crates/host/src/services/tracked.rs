@@ -583,7 +583,9 @@ impl TrackedService {
     /// Takes back the permit of a turn whose restart has not begun, so that it needs another one.
     pub(super) fn suspend_turn(&mut self, host: HostView<'_>) -> Option<TurnEffect> {
         let turn = self.record.turn.as_mut().filter(|turn| turn.stage == TurnStage::Changing)?;
-        if host.engine.running().any(|vertex| vertex.resource == self.id) {
+        // A deferred run waits only for its permit, as a repair does beside a waiting change.
+        let is_running = host.engine.running().any(|vertex| vertex.resource == self.id);
+        if is_running || host.engine.is_deferred(&self.id) {
             return None;
         }
         turn.stage = TurnStage::Away;

@@ -187,7 +187,7 @@ impl Entry {
     }
 
     /// The directory with a final slash, if the entry stands for all files of an archive in it.
-    pub(crate) fn unpacked_into(&self) -> Option<&str> {
+    pub fn unpacked_into(&self) -> Option<&str> {
         self.claim.object.strip_suffix('*').filter(|_| self.kind == ARCHIVE)
     }
 

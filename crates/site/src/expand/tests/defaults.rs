@@ -172,7 +172,7 @@ fn secret_part_of_an_item_shows_nowhere() {
         ("users", "name: '/{{ item | to_json }}'"),
         ("users", "name: \"/{{ item.get('password') | length }}\""),
         ("users", "name: '/{{ item.name }}', if: \"item.password == 'x'\""),
-        ("users", "name: '/{{ item.name }}', content: '{{ item.values() | join }}'"),
+        ("users", "name: '/{{ item.name }}', owner: '{{ item.values() | join }}'"),
         ("users", "name: '/{{ item.name }}', mode: '{{ item.missing }}'"),
         ("\"{{ users | map(attribute='password') }}\"", "name: '/{{ item }}'"),
         ("\"{{ users | sort(attribute='password') }}\"", "name: '/{{ item.name }}'"),

@@ -77,10 +77,7 @@ fn value_is_marked_if_it_is_sealed_or_has_a_secret() {
 #[test]
 fn secret_leaves_in_a_value_only_if_it_is_sealed() {
     for (text, wanted) in [
-        (
-            "resources: {value: [{name: a, any: '{{ vars.pw }}', export: true}]}",
-            "add `seal: [any]`",
-        ),
+        ("resources: {value: [{name: a, any: '{{ vars.pw }}', export: true}]}", "name its readers"),
         (
             "collect: [{kind: value, set: {any: '{{ vars.pw }}'}}]",
             "`any` cannot contain the secret",

@@ -158,7 +158,7 @@ fn another_type_is_replaced_only_with_force() {
 fn permissions_are_copied_to_files_without_special_bits() {
     let attributes = |mode| Attributes { mode, ..ATTRIBUTES };
     let there = map(&[
-        ("d", Found { thing: directory(), attributes: attributes(0o042_700) }),
+        ("d", Found { thing: directory(), attributes: attributes(0o042_744) }),
         ("f", Found { thing: Thing::File { same: true }, attributes: attributes(0o104_755) }),
     ]);
     let wants = map(&[
@@ -271,7 +271,7 @@ fn trees(special: bool) -> impl Strategy<Value = Model> {
     let part = prop::sample::select(vec!["a", "b", "c"]);
     let path = prop::collection::vec(part, 1..4);
     let node = (0..if special { 8u8 } else { 7 }, 0..2u8).prop_map(|(sort, variant)| match sort {
-        0..=2 => Node::Directory(if variant == 0 { 0o755 } else { 0o700 }),
+        0..=2 => Node::Directory(if variant == 0 { 0o755 } else { 0o744 }),
         3..=5 => Node::File(variant, 0o644),
         6 => Node::Link(if variant == 0 { "/etc".into() } else { "a".into() }),
         _ => Node::Special,
