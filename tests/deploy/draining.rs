@@ -192,12 +192,13 @@ fn guard_keeps_the_list_and_a_drain_says_so() {
 #[test]
 #[ignore = "needs etcd"]
 fn paused_collector_fails_a_drain_but_stops_no_deploy() {
-    let cluster = farm(SITE);
+    let site = SITE.replace("name: restart,", "name: restart, lock: [],");
+    let cluster = farm(&site);
     on(&cluster, "h1", &["pause", "1h"]).exits(0);
     cluster.agent("h1").until(|status| status.paused.is_some());
     on(&cluster, "h3", &["pause", "1h", "--drain"]).exits(1).says("still applied on h1 (paused)");
 
-    cluster.write("site.yaml", &SITE.replace("content: one", "content: two"));
+    cluster.write("site.yaml", &site.replace("content: one", "content: two"));
     let warning = "warning: on h2: could not drain value[backend] for exec[restart]: still applied";
     cluster.deploy(&["--on", "h2"]).exits(0).says(warning);
     cluster.gets("h2", "restarts", "h2;h3;\n");
@@ -268,7 +269,7 @@ fn renamed_export_stays_until_its_service_restarts() {
     let renamed = site.replace("name: backend", "name: moved").replace("any: ''", "any: ':81'");
     cluster.write("site.yaml", &renamed.replace("content: one", "content: two"));
     cluster.deploy(&["--wait", "0"]);
-    h2_shows(&cluster, "status", "which h3 holds");
+    h2_shows(&cluster, "status", "because h3 is down");
     loads(&cluster, "h2;");
 
     on(&cluster, "h3", &["resume"]).exits(0);

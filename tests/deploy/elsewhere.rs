@@ -448,7 +448,10 @@ fn host_cannot_use_a_lock_in_the_name_of_another() {
         fs::write(site.join("site.yaml"), graph).unwrap();
         cluster.on_host(&["deploy", text(&site), "--on", host, "--wait", wait]).exits(6);
     };
-    deploy("false", "h1", "60");
+    deploy("sleep 600", "h1", "0");
+    support::wait_for("the turn of h1", || {
+        cluster.on_host(&["lock", "list"]).out.contains("web   h1").then_some(())
+    });
     deploy("true", "h2", "0");
     client.until(|status| status.waits_for.iter().any(|why| why.contains("which h1 holds")));
 

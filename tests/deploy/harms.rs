@@ -300,7 +300,7 @@ fn staying_mode_is_named_once_and_for_its_own_path() {
     let files = |mode: &str, content: &str| {
         format!(
             "file: [{{name: 'HOME/d/', state: exists, {mode}}}, \
-             {{name: 'HOME/d/e', content: {content}}}, {{name: 'HOME/f', {mode}state: exists}}]"
+             {{name: 'HOME/d/e', content: {content}}}, {{name: 'HOME/f', {mode}content: ''}}]"
         )
     };
     deploy(&cluster, "", &files("mode: '2755', ", "x"), &[]).exits(0);

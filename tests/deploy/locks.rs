@@ -142,6 +142,7 @@ fn broken_host_blocks_no_repair_and_can_be_overruled() {
     cluster.gets("h2", "restarts", "11");
     cluster.gets("h3", "restarts", "");
 
+    prints(&cluster, "h1", "lock list --json", "min-up");
     run(&cluster, "h1", "lock release h3").exits(0).says("h3 may take one turn");
     cluster.gets("h3", "restarts", "1");
     recover(&cluster, "h3");

@@ -32,12 +32,13 @@ fn equal_role_in_mcl_changes_nothing() {
       exec: [{name: e, shell: /bin/sh, cmd: 'echo >>OUT/{{ me.host }}/runs', meta: {retry: 2}}]";
     cluster.write("roles/a/role.yaml", yaml);
     cluster.write("roles/a/f", "text");
+    cluster.deploy(&[]).exits(0);
     role(
         &cluster,
         r#"file "HOME/f" { source => "f", mode => "u=rw,go=r", Notify => Exec["e"] }
         exec "e" { shell => "/bin/sh", cmd => "echo >>HOME/runs", Meta:retry => 2 }"#,
     );
-    cluster.deploy(&[]).exits(0).says("role.mcl is ignored");
+    cluster.deploy(&[]).exits(1).says("role.mcl is ignored");
     let before = cluster.since("h2", "f");
     fs::remove_file(cluster.directory().join("roles/a/role.yaml")).unwrap();
     assert_eq!(planned(&cluster)["h2"], [""; 0]);

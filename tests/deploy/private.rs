@@ -51,7 +51,7 @@ fn resources(dice: &mut Dice, folder: &Path) -> String {
                 if name == "output" && way.contains("export") {
                     continue;
                 }
-                let id = format!("{name}-{field}-{number}");
+                let id = format!("{name}_{field}_{number}");
                 let path = folder.join(format!("{id}.conf"));
                 if let Some(mode) = dice.pick(&[None, Some(0o600), Some(0o644)]).expect("a mode") {
                     write(&path, "old = 1\n", *mode);
@@ -86,10 +86,10 @@ fn private_value_reaches_no_further_readers() {
         for words in [&["status"][..], &["events"], &["exports", "list", "--json"]] {
             said += &cluster.host("h1").ask(words).all();
         }
-        said += &cluster.host("h3").ask(&["exports", "get", "value[value-any-2]"]).all();
+        said += &cluster.host("h3").ask(&["exports", "get", "value[value_any_2]"]).all();
     }
 
-    assert!(said.contains("value-any-2"), "the sealed export is missing\n{said}");
+    assert!(said.contains("value_any_2"), "the sealed export is missing\n{said}");
     said += &cluster.agent("h1").log();
     assert!(!said.contains(SECRET), "{said}");
     for change in cluster.changes("/quorate/", start) {

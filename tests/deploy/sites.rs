@@ -317,7 +317,7 @@ fn new_host_gets_the_secret_with_the_next_deploy() {
 
     // The newest deploy has no secrets, and so no keys.
     let fix = cluster.host("h1").write("fix.yaml", "graph: fix\n");
-    cluster.deploy_from(&fix, &["--on", "h1"]).exits(0);
+    cluster.deploy_from(&fix, &["--on", "h1", "--confirm", "all"]).exits(0);
     cluster.agents.remove("h4").expect("an agent").stop(nix::sys::signal::Signal::SIGTERM);
     fs::remove_file(cluster.host("h4").state().join("seal.key")).expect("a key");
     cluster.start(&["h4"]);

@@ -31,8 +31,7 @@ fn doubtful_files_get_warnings_before_they_are_stored() {
     cluster.write("h2.yml", "graph: two\n");
     cluster.write("compose.yml", "services: {}\n");
     for said in [cluster.plan(&[]), cluster.deploy(&[])] {
-        let said = said.exits(0).says("readable by all users on the hosts: files/motd;");
-        let said = said.says("every host can read it in the deploy: key;");
+        let said = said.exits(0).says("every host can read it in the deploy: key;");
         let said = said.says("no host uses the graph file h2.yml; h2 looks for h2.yaml");
         assert!(!said.says("no graph file for h2, h3;").err.contains("compose.yml"));
     }

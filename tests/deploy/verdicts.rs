@@ -132,10 +132,10 @@ fn status_and_steps_fail_as_the_table_says() {
     for case in provocations() {
         if let Some(earlier) = &case.earlier {
             cluster.write("site.yaml", earlier);
-            cluster.deploy(&[]).says("stored");
+            cluster.deploy(&["--confirm", "all"]).says("stored");
         }
         cluster.write("site.yaml", &case.site);
-        let deploy = cluster.deploy(&["--json"]);
+        let deploy = cluster.deploy(&["--json", "--confirm", "all"]);
         let has_failed = deploy.json()["hosts"][0]["state"] == "failed";
         assert_eq!(has_failed, case.kind.fails(Purpose::DeployStep), "{:?}: {deploy:?}", case.kind);
         let status = status_code(&cluster, "h1", case.kind);

@@ -37,7 +37,7 @@ pub(super) fn explains(cluster: &Cluster, host: &str, cause: WaitCause, text: &s
 fn deploy(cluster: &Cluster, text: &str) {
     fs::create_dir_all(cluster.path("h2", "")).expect("a folder");
     cluster.write("site.yaml", &format!("language: 3\ngraph: g\n{text}"));
-    cluster.deploy(&["--wait", "0"]).says("stored");
+    cluster.deploy(&["--wait", "0", "--confirm", "all"]).says("stored");
 }
 
 #[test]
@@ -149,7 +149,7 @@ fn each_wait_of_a_rule_has_its_reason() {
 
 fn deploy_to_exporters(cluster: &Cluster, text: &str) {
     cluster.write("site.yaml", &format!("language: 3\ngraph: g\n{text}"));
-    cluster.deploy(&["--on", "h2,h3", "--wait", "0"]).says("stored");
+    cluster.deploy(&["--on", "h2,h3", "--wait", "0", "--confirm", "all"]).says("stored");
 }
 
 #[test]

@@ -298,7 +298,7 @@ fn open_and_undo(archive: &str) -> Sample {
     };
     let lines: Vec<&str> = text.lines().filter(|line| !leaves(line)).collect();
     site.write("site/site.yaml", &lines.join("\n"));
-    site.ask(&["deploy", &site.fill("DIR/site")]).exits(0);
+    site.ask(&["deploy", &site.fill("DIR/site"), "--confirm", "all"]).exits(0);
     let file = |name| fs::read_to_string(Path::new(FILES).join(name)).ok();
     assert_eq!(file("mark"), None);
     assert!(file("app.ini").expect("a file").contains("port = 1\n"));

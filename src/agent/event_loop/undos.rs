@@ -204,9 +204,14 @@ impl Agent {
         let site = HostSite { source, me: &self.desired.inputs().me, state_dir: &self.state_dir };
         let inputs = Inputs { owners: safeguards.owners.clone(), conditions };
         let last = safeguards.ledger.basis();
-        let plan =
-            safeguards.ledger.with(|all| Undoer::preview(all, last.as_ref(), &inputs, &site));
-        let mut entries = plan.revision.changed;
+        let mut entries = safeguards.ledger.with(|all| {
+            let revision = Undoer::preview(all, last.as_ref(), &inputs, &site).revision;
+            // An earlier run may have planned undos that it has not finished.
+            let mut due = all.clone();
+            due.retain(|n, entry| entry.is_due() && !revision.ended.contains(n));
+            due.extend(revision.changed.into_iter().map(|entry| (entry.n, entry)));
+            Vec::from_iter(due.into_values())
+        });
         entries.retain(Entry::is_waiting);
         let preview = self.preview_of(entries);
         asker.clone().show(preview.forecasts_on_own().await);

@@ -67,7 +67,7 @@ pub(crate) fn change_lines(harms: &Harms, palette: Palette) -> String {
 
     let mut text = lines(rows, palette) + &advice_to_forget(harms);
     if harms.changes.iter().any(|change| change.effect == Effect::EmptiesRule) {
-        text += "if a rule may select nothing, give it `expect: {min: 0}`\n";
+        text += "check the spelling; if a rule may select nothing, give it `expect: {min: 0}`\n";
     }
     text
 }

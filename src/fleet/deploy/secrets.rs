@@ -303,9 +303,10 @@ pub(crate) async fn warn_about_lacking_secrets(
         }
         if !lacking.is_empty() {
             tell(format_args!(
-                "warning: {} cannot return to deploy {id}, whose secrets are sealed for other hosts \
-                 or for an earlier key; to give all hosts its files, run `quorate deploy get {id} \
-                 deploy-{id} && quorate deploy --again --age-identity FILE deploy-{id}`\n",
+                "warning: {} cannot return to deploy {id}, whose secrets are sealed for other \
+                 hosts or for an earlier key; to give all hosts its files, run \
+                 `quorate deploy get {id} deploy-{id} && \
+                 quorate deploy --again --age-identity FILE deploy-{id}`\n",
                 names(&lacking)
             ));
         }

@@ -81,7 +81,7 @@ impl Host {
         }
     }
 
-    /// Whether a user has confirmed the command since its last declaration, or its deploy has failed.
+    /// Whether a user has confirmed the command since its last declaration, or its deploy failed.
     fn has_consent(&self, command: Object, of: &Provenance) -> bool {
         self.known.iter().any(|deploy| {
             let showing = match &deploy.rollback {

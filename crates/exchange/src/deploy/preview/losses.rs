@@ -63,14 +63,16 @@ impl Preview<'_> {
             return Vec::new();
         }
 
-        // The preview assumes that all declared exports are published, which the store must confirm.
+        // The preview assumes that all declared exports are published, and the store must agree.
         let at_start = select(before, &self.before);
         let is_published = |declared: &Address| {
             let mut stored = self.scene.exports.iter().map(|export| &export.address);
             stored.any(|stored| stored.from == declared.from && stored.kind == declared.kind)
         };
         emptied.retain(|rule| {
-            let selected = predecessor(rule, &old, &new).and_then(|it| at_start.get(&it.id));
+            // A rule without a name has the id of its position, which a new rule can take.
+            let earlier = predecessor(rule, &old, &new).filter(|it| it.kinds == rule.kinds);
+            let selected = earlier.and_then(|it| at_start.get(&it.id));
             selected.is_some_and(|selected| selected.iter().any(is_published))
         });
         emptied.into_iter().map(|rule| rule.id.clone()).collect()
@@ -98,6 +100,7 @@ collect:
             (SITE.replace("export: true", "export: false"), 1),
             (typo.replace("kind: kv", "kind: kv, expect: {min: 0}"), 0),
             (typo.replace("[lb]", "[w1]"), 0),
+            (SITE.replace("kind: kv", "kind: value"), 0),
             (SITE.replace("backend", "upstream"), 0),
         ] {
             let mut scene = scene(&[("lb", SITE, &after), ("w1", SITE, &after)]);
