@@ -326,8 +326,8 @@ fn new_host_gets_the_secret_with_the_next_deploy() {
     wait_for("the plan shows the new key", warns);
     cluster.deploy(&[&age.flag()]).exits(1).says("pass `--accept-new-key h4`");
     cluster.deploy(&[&age.flag(), "--accept-new-key", "h4"]).exits(0);
-    cluster.ask(&["rollback", "--dry-run"]).says("are sealed for an earlier key of h4");
-    cluster.ask(&["rollback"]).says("are sealed for an earlier key of h4");
+    cluster.ask(&["rollback", "--dry-run"]).says("h4 cannot return to deploy 2");
+    cluster.ask(&["rollback"]).says("h4 cannot return to deploy 2");
     cluster.deploy(&["--again"]).exits(0);
 }
 

@@ -114,7 +114,7 @@ fn rules(value: &str, hosts: &str) -> String {
   noop: [{{name: after, hosts: [h1]}}]
 collect:
 {}{}{}- {{rule: frozen, hosts: [h1], kind: file, where: {{name: h2}}, into: OUT/h2/, gone: freeze}}
-- {{rule: forgetful, hosts: [h1], kind: file, where: {{name: h3}}, into: OUT/h2/}}
+- {{rule: forgetful, gone: forget, hosts: [h1], kind: file, where: {{name: h3}}, into: OUT/h2/}}
 ",
         rule("slow", "wait: {quiet: 10m},"),
         rule("guarded", "expect: {min: 2},"),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use quorate_resources::graph::{Graph, Origin, Vertex};
 use quorate_resources::kind::ledger::{Deploy, Ledger, Newcomer, Replacement, SECRET, Swap};
 use quorate_resources::kind::validate::Sets;
-use quorate_resources::kind::{Recorder, Resource, VALIDATE};
+use quorate_resources::kind::{ARCHIVE, Recorder, Resource, VALIDATE};
 use quorate_resources::undo::{History, Owners, Replacements};
 
 pub(in crate::agent) struct Safeguards {
@@ -54,7 +54,8 @@ impl Safeguards {
                 deploy: self.deploy.clone(),
                 fields: vertex.fields.clone(),
                 is_collected: vertex.origin != Origin::Local,
-                may_adopt: self.may_adopt,
+                // The manifest of an archive says which of its files the ledger knows.
+                may_adopt: self.may_adopt && vertex.id.kind() != ARCHIVE,
                 made: Default::default(),
                 owner: self.owners.clone().describer(vertex.clone()),
             })

@@ -20,7 +20,8 @@ fn site(resources: &str) -> String {
 #[track_caller]
 fn fails(nodes: &Nodes, resources: &str, cause: &str) {
     nodes.write("/root/site/site.yaml", &site(resources));
-    let Output { status, output } = nodes.try_sh("quorate deploy --wait 200 /root/site");
+    let Output { status, output } =
+        nodes.try_sh("quorate deploy --confirm all --wait 200 /root/site");
     assert_eq!((status, output.matches(cause).count() > 0), (6, true), "{output}");
     let states = nodes.until("quorate deploy status");
     assert!(!states.contains("converged"), "{states}");
@@ -54,7 +55,7 @@ fn engine_voters_survive_settings_that_stop_the_agent() {
     fails(&nodes, &public, "did not start with the new ones: metrics cannot be served");
     nodes.until("quorate cluster status | grep '3 of 3 up'");
 
-    nodes.sh("quorate deploy rollback --wait 200 1");
+    nodes.sh("quorate deploy rollback --confirm all --wait 200 1");
     nodes.until("quorate deploy status --check");
     assert_eq!(nodes.sh("sort -u /root/down | xargs"), "0 1");
 }

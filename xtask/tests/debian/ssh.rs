@@ -29,7 +29,7 @@ fn engine_server_gets_a_site_once_and_then_a_cluster() {
     let status = laptop.expect("quorate cluster status", 0, "not restricted");
     assert!(!status.contains("not protected"), "{status}");
     laptop.expect("quorate deploy --age-identity /key /site", 0, "converged");
-    assert_eq!(laptop.sh("quorate events --on h2 | grep -c 'password.db'"), "1");
+    assert_eq!(laptop.sh("quorate events --on h2 | grep -c 'password created'"), "1");
     laptop.expect(&format!("{apply} ssh://h2"), 3, "this host is in a cluster");
     laptop.expect("quorate host reboot --on all", 3, "--allow-gap");
 
