@@ -145,6 +145,9 @@ fn check_all(args: &Args, file: &Path) -> Result<Vec<(String, Findings)>, String
             &found,
         );
     }
+    if file.is_dir() && !is_puppet && !is_mcl {
+        layout::check_size(file, &hosts, &mut findings);
+    }
     findings.refuse_mistakes();
     let mut all = vec![(file.display().to_string(), findings)];
     if let Some(path) = &args.collect {

@@ -51,3 +51,14 @@ fn entry_that_an_editor_has_deleted_is_made_again() {
     apply(&site, FILES);
     assert_eq!(ledger(&site).matches(r#""aspect":"content""#).count(), 1);
 }
+
+#[test]
+fn ledger_depends_only_on_the_facts_that_the_site_reads() {
+    let site = settled();
+    assert!(ledger(&site).contains(r#""facts":{}"#), "{}", ledger(&site));
+
+    // A fact that is read for the first time has not changed, so it holds no undo.
+    apply(&site, "file: [{name: DIR/o/new, content: x, if: me.facts.arch is undefined}]");
+    assert_eq!(names(&site), ["old"]);
+    assert!(ledger(&site).contains(r#""facts":{"arch":"#), "{}", ledger(&site));
+}

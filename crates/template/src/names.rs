@@ -223,6 +223,9 @@ impl Declared<'_> {
             let help = format!("write `{root}.NAME`; to choose by a value, make that {what} a map");
             return Err(error(format!("the name after `{root}` must be literal"), &help));
         };
+        if declared.contains(name) {
+            return Ok(());
+        }
         known(what, name, declared.iter().map(String::as_str))
     }
 

@@ -27,6 +27,7 @@ use self::publication::Publication;
 use super::exchange::site::depends_on_labels;
 use super::exchange::{ExportsView, PublishView};
 use super::graph_file::read::{FileChange, FileRefused, ParsedFile};
+use super::graph_file::site::LoadedSite;
 use crate::protocol::status::StoreState;
 use quorate_base::facts::Facts;
 use quorate_base::ident::ResourceId;
@@ -181,9 +182,13 @@ impl Desired {
     }
 
     pub fn set_facts(&mut self, facts: Arc<Facts>) {
-        self.inputs.facts = facts;
+        let old = std::mem::replace(&mut self.inputs.facts, facts);
         self.retry_rejected();
-        self.tasks.insert(Task::Expand);
+        if let Some(LoadedSite { source, .. }) = self.active.source.site.as_deref()
+            && source.relevant_facts(&old) != source.relevant_facts(&self.inputs.facts)
+        {
+            self.tasks.insert(Task::Expand);
+        }
     }
 
     /// Takes the live values of mcl.

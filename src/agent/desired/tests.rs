@@ -226,3 +226,15 @@ fn file_without_a_graph_publishes_nothing_after_a_start() {
     assert_eq!(effects(&mut desired), [""; 0]);
     assert!(desired.error().is_some());
 }
+
+#[test]
+fn fact_that_no_template_reads_causes_no_work() {
+    let file = "{name: /a, content: '{{ me.facts.cpus | default(0) }}'}";
+    let mut desired = running(&format!("language: 3\ngraph: g\nresources: {{file: [{file}]}}"));
+    let facts = |json| Arc::new(Facts::from_json(&json));
+
+    desired.set_facts(facts(serde_json::json!({"ip": "10.0.0.1"})));
+    assert!(!desired.has_work());
+    desired.set_facts(facts(serde_json::json!({"ip": "10.0.0.1", "cpus": 2})));
+    assert!(effects(&mut desired).contains(&"run"));
+}

@@ -7,6 +7,8 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
+use serde_json::{Map, Value};
+
 use super::read::{Destination, FileRefused, ParsedFile, duplicate_name};
 use quorate_base::diag::{self, Diagnostic, Sources, Span};
 use quorate_base::facts::Facts;
@@ -42,7 +44,7 @@ pub struct LoadedSite {
     version: u64,
     /// What that expansion says about undoing, and the facts that it has read.
     undo: Arc<UndoPolicy>,
-    facts: Arc<Facts>,
+    facts: Arc<Map<String, Value>>,
     package_order: Arc<PackageOrder>,
     /// The roles and the groups of the host in that expansion.
     roles: Vec<String>,
@@ -254,7 +256,7 @@ impl ParsedFile {
     }
 
     /// The facts that the program was made of.
-    pub(crate) fn facts(&self) -> Arc<Facts> {
+    pub(crate) fn facts(&self) -> Arc<Map<String, Value>> {
         self.site.as_ref().map(|site| site.facts.clone()).unwrap_or_default()
     }
 
@@ -332,12 +334,12 @@ impl ParsedFile {
         self.puppet.is_some() || self.site.as_ref().is_some_and(|site| site.source.uses_puppet())
     }
 
-    /// A copy that can fall back on the catalog of `old`, and on the results of its mcl roles.
+    /// A copy that can use the catalog of `old`, and the results of its roles.
     pub(crate) fn as_successor_of(&self, old: &ParsedFile) -> ParsedFile {
         if let Some((new, old)) = self.site.as_ref().zip(old.site.as_ref())
             && !Arc::ptr_eq(&new.memo, &old.memo)
         {
-            new.memo().mcl.inherit(&old.memo().mcl);
+            new.memo().inherit(&old.memo());
         }
         let mut successor = self.clone();
         successor.puppet.clone_from(&old.puppet);
@@ -395,7 +397,7 @@ impl ParsedFile {
         site.roles = roles;
         site.groups = groups;
         site.version = version;
-        site.facts = facts.clone();
+        site.facts = Arc::new(site.source.relevant_facts(facts));
         site.last = Some(Arc::new(new));
         Ok(change)
     }

@@ -76,13 +76,22 @@ impl HostSite<'_> {
 impl SiteQueries for HostSite<'_> {
     fn deselected(&self, last: &Basis, now: &Basis) -> Option<BTreeSet<String>> {
         let Some(site) = &self.source.site else { return Some(BTreeSet::new()) };
-        let expand = |basis: &Basis| {
-            let me = &ThisHost { labels: basis.labels.clone(), ..self.me.clone() };
-            let host = Host { me, facts: &Facts::from_json(&basis.facts), private: None };
-            site.source.for_host(host, &mut Memo::default()).program
+        // A basis has only the facts that its site has read. The others count as unchanged.
+        let facts_of = |basis: &Basis, other: &Basis| {
+            let known = [other, basis].map(|one| one.facts.as_object().cloned());
+            Facts::from_json(&known.into_iter().flatten().flatten().collect())
         };
-        let old = expand(last)?;
-        let new = expand(now)?;
+        let (old_facts, new_facts) = (facts_of(last, now), facts_of(now, last));
+        if last.labels == now.labels && old_facts == new_facts {
+            return Some(BTreeSet::new());
+        }
+
+        let expand = |basis: &Basis, facts: &Facts| {
+            let me = &ThisHost { labels: basis.labels.clone(), ..self.me.clone() };
+            site.source.for_host(Host { me, facts, private: None }, &mut Memo::default()).program
+        };
+        let old = expand(last, &old_facts)?;
+        let new = expand(now, &new_facts)?;
 
         let left = Coverage::of_program(&new).left_of(&old);
         Some(left.into_iter().map(|spec| spec.id.to_string()).collect())

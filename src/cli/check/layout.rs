@@ -4,6 +4,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::agent::graph_file::read;
+use crate::cli::inventory::Listed;
+use crate::fleet::deploy::source;
 use crate::fleet::findings::Findings;
 use quorate_base::diag::{Diagnostic, Sources, Span};
 use quorate_exchange::deploy::SITE_FILE;
@@ -40,6 +42,15 @@ pub(super) fn help_for_directory(directory: &Path) -> String {
     match others.iter().find(|name| directory.join(name).is_file()) {
         Some(name) => format!("rename {name} to {SITE_FILE}"),
         None => "name a graph file, or start a site with `quorate new DIR`".to_owned(),
+    }
+}
+
+/// Reports a directory that is too large for `deploy` and `apply`.
+pub(super) fn check_size(directory: &Path, hosts: &[Listed], findings: &mut Findings) {
+    if let Some(why) = source::excess(directory, hosts.iter().map(|host| &host.me.host)) {
+        let start = Span { line: 1, column: 1, ..Span::default() };
+        let sources = Sources::of(&directory.display().to_string(), String::new());
+        findings.add(None, &Arc::new(sources), [&Diagnostic::error(start, why.to_string())]);
     }
 }
 

@@ -5,7 +5,6 @@ use std::fmt::Arguments;
 use std::sync::Arc;
 
 use dice::Dice;
-use quorate::facts::Facts;
 use quorate::graph::{Graph, Vertex};
 use quorate::ident::ResourceId;
 use quorate::kind::ledger::{
@@ -169,7 +168,7 @@ impl Host {
             site: self.deploy.digest().into(),
             history: self.history.clone(),
             labels: self.traits.labels(),
-            facts: Arc::new(Facts::from_json(&self.traits.facts())),
+            facts: Arc::new(self.traits.facts().as_object().cloned().unwrap_or_default()),
             lacks_declarations: self.faults.undeclared.is_some(),
             is_paused: self.faults.is_paused,
             is_graph_outdated: self.faults.lacks_exports,

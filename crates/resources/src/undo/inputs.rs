@@ -7,7 +7,6 @@ use std::sync::Arc;
 use super::consent::{self, Notice};
 use crate::graph::Graph;
 use crate::ledger::{Basis, CollectedFrom, Deploy, Fate, Hold, Reason};
-use quorate_base::facts::Facts;
 use quorate_base::ident::ResourceId;
 
 /// An entry that only a rollback can undo ends after this many deploys. The store keeps as many.
@@ -153,7 +152,8 @@ pub struct Conditions {
     pub site: Arc<str>,
     pub history: Arc<History>,
     pub labels: BTreeMap<String, String>,
-    pub facts: Arc<Facts>,
+    /// Only the facts that the site reads, so that the others cause no plan.
+    pub facts: Arc<serde_json::Map<String, serde_json::Value>>,
     /// Whether a declaration has failed or waits.
     pub lacks_declarations: bool,
     pub is_paused: bool,
@@ -188,7 +188,7 @@ impl Conditions {
             site: self.site.to_string(),
             deploy: self.history.running.clone(),
             labels: self.labels.clone(),
-            facts: self.facts.to_json(),
+            facts: serde_json::Map::clone(&self.facts).into(),
             failing: last.map(|last| last.failing.clone()).unwrap_or_default(),
         }
     }

@@ -30,8 +30,17 @@ pub(super) const RULES_MAX: usize = 1_000;
 /// empty or share their members take time, but give few edges.
 const NAMED_MAX: usize = 20 * RESOURCES_MAX;
 
+/// Starts the error for each limit on a number.
+const AT_MOST: &str = "a host can have at most";
+pub(super) const TOO_MUCH_WORK: &str = "the site needs too much time or memory";
+
 pub(super) fn too_many(what: &str) -> String {
-    format!("a host can have at most {RESOURCES_MAX} {what}")
+    format!("{AT_MOST} {RESOURCES_MAX} {what}")
+}
+
+/// Whether a finding says that the site is too large for a host.
+pub(super) fn is_about_size(found: &Diagnostic) -> bool {
+    found.message.starts_with(AT_MOST) || found.message == TOO_MUCH_WORK
 }
 
 /// An end of an edge on this host.
@@ -337,7 +346,7 @@ impl<'w> Assembler<'w> {
         }
         let at = self.rules.len();
         if at == RULES_MAX {
-            let message = format!("a host can have at most {RULES_MAX} collect rules");
+            let message = format!("{AT_MOST} {RULES_MAX} collect rules");
             self.sink.add(Diagnostic::error(rule.span, message));
             return None;
         }

@@ -473,6 +473,11 @@ impl Reader<'_> {
             {
                 self.read_by_key.insert(name.clone());
             }
+            if read.root == "me" && read.keys.first().is_none_or(|key| key == "facts") {
+                // Without a literal name, the template can read any fact.
+                let is_read = |fact: &&str| read.keys.get(1).is_none_or(|name| name == fact);
+                self.read_facts.extend(facts::NAMES.into_iter().filter(is_read));
+            }
             match (read.root.as_str(), read.keys.first(), purpose.usage) {
                 ("vars", Some(name), _) => drop(self.read_variables.insert(name.clone())),
                 ("outputs", Some(name), Usage::Structure | Usage::Items)

@@ -85,6 +85,7 @@ use quorate_base::diag::{Diagnostic, Sources, Span};
 use quorate_base::facts::Facts;
 use quorate_base::ident::ResourceId;
 pub use quorate_base::secrets::age::SECRET_BYTES_MAX;
+use quorate_base::spec::Value;
 use quorate_resources::graph::Program;
 use quorate_template::Dialect;
 use quorate_template::matching::ThisHost;
@@ -174,6 +175,8 @@ pub struct Source {
     overrides: Vec<values::Override>,
     groups: hosts::Groups,
     host_terms: hosts::HostTerms,
+    /// The facts that a template or a program can read.
+    read_facts: BTreeSet<&'static str>,
     undo: undo_keys::SiteUndo,
     puppet: classes::SitePuppet,
     /// The first entry is the site itself.
@@ -293,6 +296,12 @@ impl Source {
     /// Whether [`Source::read`] would give this site again, for a graph file with this text.
     pub fn is_current(&self, text: &str) -> bool {
         self.sources.texts().next() == Some(text) && self.files.are_unchanged()
+    }
+
+    /// The facts that can change the result of this site. An unknown fact is `null`.
+    pub fn relevant_facts(&self, facts: &Facts) -> serde_json::Map<String, serde_json::Value> {
+        let value = |name| facts.values().get(name).map(Value::to_json).unwrap_or_default();
+        self.read_facts.iter().map(|name| ((*name).to_owned(), value(*name))).collect()
     }
 
     pub fn has_role(&self, name: &str) -> bool {

@@ -87,6 +87,7 @@ pub(super) struct Reader<'a> {
     pub(super) read_variables: BTreeSet<String>,
     /// The variables that a template reads by a key, as in `vault.password`.
     pub(super) read_by_key: BTreeSet<String>,
+    pub(super) read_facts: BTreeSet<&'static str>,
     pub(super) groups: Groups,
     /// Whether to search the files that `source` names for templates. Only a check takes that time.
     pub(super) reads_sources: bool,
@@ -96,6 +97,8 @@ pub(super) struct Reader<'a> {
     pub(super) roles: Vec<Arc<Role>>,
     /// The index of each role in `roles`. `None` if its file is unusable.
     pub(super) known_roles: BTreeMap<String, Option<usize>>,
+    /// The directories in `roles/`. They are listed when the first role is used.
+    pub(super) role_folders: Option<BTreeSet<String>>,
     /// The roles whose files are being read.
     pub(super) open_roles: Vec<String>,
     /// The span of the whole text of each file that was read.
@@ -128,6 +131,7 @@ impl<'a> Reader<'a> {
             variables: BTreeSet::new(),
             read_variables: BTreeSet::new(),
             read_by_key: BTreeSet::new(),
+            read_facts: BTreeSet::new(),
             groups: Groups::new(),
             reads_sources: false,
             host_terms: Default::default(),
@@ -135,6 +139,7 @@ impl<'a> Reader<'a> {
             puppet: Default::default(),
             roles: vec![Arc::default()],
             known_roles: BTreeMap::new(),
+            role_folders: None,
             open_roles: Vec::new(),
             texts: BTreeMap::new(),
             paths: BTreeSet::new(),
@@ -148,7 +153,7 @@ impl<'a> Reader<'a> {
         site: Option<(String, Variables, Vec<Override>)>,
         files: Arc<dyn Files>,
     ) -> Reading {
-        let Reader { host_terms, export_mistakes, .. } = self;
+        let Reader { host_terms, export_mistakes, read_facts, .. } = self;
         let Reader { dialect, sources, mut sink, groups, undo, puppet, roles, paths, .. } = self;
         let sources = Arc::new(sources);
         let roles = Arc::<[Arc<Role>]>::from(roles);
@@ -167,6 +172,7 @@ impl<'a> Reader<'a> {
                 overrides,
                 groups,
                 host_terms,
+                read_facts,
                 undo,
                 puppet,
                 roles,
@@ -483,8 +489,9 @@ impl Reader<'_> {
     }
 
     fn role_of_file(&mut self, name: &str, named: Span) -> Option<Arc<Role>> {
-        let names = self.files.roles();
-        if !names.iter().any(|known| known == name) {
+        let names =
+            self.role_folders.get_or_insert_with(|| self.files.roles().into_iter().collect());
+        if !names.contains(name) {
             // A watching agent then notices when the role is created.
             if !name.contains('/') && !name.starts_with('.') {
                 drop(role_files(name).map(|path| self.files.read(&path)));

@@ -5,7 +5,7 @@
 //! findings is kept, and none that uses other roles or is a program in mcl.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::mem::take;
+use std::mem::{replace, take};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::declaration::{Declaration, What};
@@ -44,11 +44,12 @@ struct CompiledRole {
 }
 
 /// What roles note for the whole site.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 struct SiteNotes {
     uses_puppet: bool,
     read_variables: BTreeSet<String>,
     read_by_key: BTreeSet<String>,
+    read_facts: BTreeSet<&'static str>,
     host_terms: HostTerms,
     paths: BTreeSet<String>,
 }
@@ -229,12 +230,11 @@ impl Reader<'_> {
         let reuse = self.reuse.as_mut()?;
         reuse.files.take_answers();
         reuse.texts.clear();
-        let earlier_notes = self.take_notes();
+        let earlier_notes = self.replace_notes(SiteNotes::default());
         let earlier_results = self.other_results();
 
         let role = self.compile_role(name, named).map(Arc::new);
-        let notes = self.take_notes();
-        self.add_notes(earlier_notes);
+        let notes = self.replace_notes(earlier_notes);
         self.add_notes(notes.clone());
 
         let role = role?;
@@ -275,11 +275,12 @@ impl Reader<'_> {
         ]
     }
 
-    fn take_notes(&mut self) -> SiteNotes {
+    fn replace_notes(&mut self, new: SiteNotes) -> SiteNotes {
         // This names each field, so that nobody adds one without a look at this module.
         let Reader {
             read_variables,
             read_by_key,
+            read_facts,
             host_terms,
             paths,
             sink: _,
@@ -300,23 +301,27 @@ impl Reader<'_> {
             export_mistakes: _,
             roles: _,
             known_roles: _,
+            role_folders: _,
             reuse: _,
         } = self;
 
         SiteNotes {
-            uses_puppet: take(&mut puppet.is_used),
-            read_variables: take(read_variables),
-            read_by_key: take(read_by_key),
-            host_terms: take(host_terms),
-            paths: take(paths),
+            uses_puppet: replace(&mut puppet.is_used, new.uses_puppet),
+            read_variables: replace(read_variables, new.read_variables),
+            read_by_key: replace(read_by_key, new.read_by_key),
+            read_facts: replace(read_facts, new.read_facts),
+            host_terms: replace(host_terms, new.host_terms),
+            paths: replace(paths, new.paths),
         }
     }
 
-    fn add_notes(&mut self, mut notes: SiteNotes) {
+    fn add_notes(&mut self, notes: SiteNotes) {
         self.puppet.is_used |= notes.uses_puppet;
-        self.read_variables.append(&mut notes.read_variables);
-        self.read_by_key.append(&mut notes.read_by_key);
-        self.paths.append(&mut notes.paths);
+        // Unlike `append`, `extend` does not visit the notes of all earlier roles.
+        self.read_variables.extend(notes.read_variables);
+        self.read_by_key.extend(notes.read_by_key);
+        self.read_facts.extend(notes.read_facts);
+        self.paths.extend(notes.paths);
         for (term, first_use) in notes.host_terms {
             self.host_terms.entry(term).or_insert(first_use);
         }

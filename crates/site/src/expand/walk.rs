@@ -7,9 +7,10 @@ use std::sync::Arc;
 use super::declaration::{Body, Declaration, Open, What};
 use super::ends::rule_id;
 use super::evaluate::{Input, Names, Scope, Taint};
-use super::fill::{self, Context, Expanded, ITEM_BYTES, Made, RESOURCES_MAX};
+use super::fill::{self, Context, Expanded, ITEM_BYTES, Item, Made, RESOURCES_MAX};
 use super::form::hash;
 use super::patch::Assembled;
+use super::read::Role;
 use super::values::{HostValues, with_defaults};
 use super::{Expansion, Host, OUTPUT, Secret, Source, assemble, undo_keys};
 use crate::yaml::program::checks::Passed;
@@ -25,7 +26,9 @@ use quorate_template::{Dialect, Value, Work};
 #[derive(Default)]
 pub struct Memo {
     /// For each use of a role, an entry for each of its declarations.
-    entries: HashMap<String, Vec<Option<Entry>>>,
+    entries: HashMap<String, RoleEntries>,
+    /// The same from the site's previous version, until the first expansion.
+    inherited: HashMap<String, RoleEntries>,
     last: Option<Assembled>,
     /// Counts the programs.
     pub version: u64,
@@ -44,6 +47,14 @@ pub struct Memo {
 }
 
 impl Memo {
+    /// Lets the first expansion use what the site's previous version has found out.
+    pub fn inherit(&mut self, old: &Memo) {
+        self.mcl.inherit(&old.mcl);
+        if self.last.is_none() {
+            self.inherited.clone_from(&old.entries);
+        }
+    }
+
     /// The indexes of the resources that have changed since `version`, if it is known that nothing
     /// else has.
     pub fn edited_since(&self, version: u64) -> Option<&[usize]> {
@@ -72,11 +83,30 @@ impl Memo {
     }
 }
 
+/// A compiled role, and an entry for each of its declarations.
+type RoleEntries = (Arc<Role>, Vec<Option<Entry>>);
+
+#[derive(Clone)]
 struct Entry {
-    inputs: Vec<Input>,
+    inputs: Arc<[Input]>,
     result: Arc<Expanded>,
     /// The last result without an error. Only the host itself keeps it.
     good: Option<Arc<Expanded>>,
+}
+
+impl Entry {
+    /// Whether the result depends only on its declaration and its inputs, and not on the files or
+    /// the other roles of one version of the site.
+    fn outlasts_site(&self, declaration: &Declaration) -> bool {
+        let What::Resource(kind) = declaration.what else { return false };
+        let needs_no_file = |item: &Item| match &item.made {
+            Made::Resource(ResourceSpec { fields, .. }) => {
+                !kind.inputs(fields).iter().any(|field| fields.contains_key(field))
+            }
+            _ => false,
+        };
+        self.result.findings.is_empty() && self.result.items.iter().all(needs_no_file)
+    }
 }
 
 /// The site, or one use of a role.
@@ -137,6 +167,7 @@ impl Source {
     /// Expands the site for one host.
     pub fn for_host(&self, host: Host<'_>, memo: &mut Memo) -> Expansion {
         let mut expansion = self.expand_once(host, memo);
+        memo.inherited.clear();
         if host.private.is_some() {
             while expansion.program.is_none() && memo.mcl.reject(&expansion.findings) {
                 expansion = self.expand_once(host, memo);
@@ -244,10 +275,10 @@ impl Walk<'_> {
     /// The roles that the site uses directly. The name of a use is left out, because a template
     /// can put a secret into it.
     fn outer_roles(&self) -> Vec<String> {
-        let mut names = Vec::new();
+        let (mut names, mut seen) = (Vec::new(), BTreeSet::new());
         for frame in &self.frames {
             let name = &self.source.roles[frame.role].name;
-            if matches!(frame.parent, Some((0, _))) && !names.contains(name) {
+            if matches!(frame.parent, Some((0, _))) && seen.insert(name) {
                 names.push(name.clone());
             }
         }
@@ -290,8 +321,12 @@ impl Walk<'_> {
         host: Host<'_>,
         memo: &mut Memo,
     ) -> Result<(), Diagnostic> {
-        let declarations = &self.source.roles[self.frames[frame].role].declarations;
-        let mut entries = memo.entries.remove(&key).unwrap_or_default();
+        let compiled = &self.source.roles[self.frames[frame].role];
+        let declarations = &compiled.declarations;
+        let [mut entries, mut inherited] = [&mut memo.entries, &mut memo.inherited].map(|all| {
+            let same = all.remove(&key).filter(|(role, _)| Arc::ptr_eq(role, compiled));
+            same.map(|(_, entries)| entries).unwrap_or_default()
+        });
         let mut uses = Vec::new();
         for (at, declaration) in declarations.iter().enumerate() {
             if declaration
@@ -319,7 +354,8 @@ impl Walk<'_> {
                 }
                 Body::Open(open) => {
                     entries.resize_with(declarations.len(), || None);
-                    self.expand(declaration, open, frame, host, &mut entries[at])
+                    let inherited = inherited.get_mut(at).and_then(Option::take);
+                    self.expand(declaration, open, frame, host, (&mut entries[at], inherited))
                 }
             };
             self.count(&expanded, declaration.span)?;
@@ -359,7 +395,7 @@ impl Walk<'_> {
                 self.visit(inner, format!("{key}\0{at}.{number}:{name}"), host, memo)?;
             }
         }
-        memo.entries.insert(key, entries);
+        memo.entries.insert(key, (compiled.clone(), entries));
         Ok(())
     }
 
@@ -370,7 +406,7 @@ impl Walk<'_> {
         let message = match () {
             // Edges, uses of roles and equal declarations count too, so leave room for them.
             () if self.items > 3 * RESOURCES_MAX => assemble::too_many("resources"),
-            () if self.work.is_spent() => "the site needs too much time or memory".to_owned(),
+            () if self.work.is_spent() => assemble::TOO_MUCH_WORK.to_owned(),
             () => return Ok(()),
         };
         Err(Diagnostic::error(span, message).with_help("use shorter loops and smaller texts"))
@@ -382,12 +418,18 @@ impl Walk<'_> {
         open: &Open,
         frame: usize,
         host: Host<'_>,
-        entry: &mut Option<Entry>,
+        (entry, inherited): (&mut Option<Entry>, Option<Entry>),
     ) -> Arc<Expanded> {
         let Frame { role, params, outputs, .. } = &self.frames[frame];
         let (source, role) = (self.source, &self.source.roles[*role]);
         let scope = Scope { role: &role.name, params, outputs, ..self.values.scope(source) };
-        let inputs: Vec<Input> = open.inputs.iter().map(|read| scope.input(read)).collect();
+        let inputs: Arc<[Input]> = open.inputs.iter().map(|read| scope.input(read)).collect();
+        // With other inputs, an error must not fall back on the result of the previous site.
+        if let Some(old) = inherited.filter(|old| old.inputs == inputs)
+            && old.outlasts_site(declaration)
+        {
+            *entry = Some(old);
+        }
         if let Some(same) = entry.as_ref().filter(|entry| entry.inputs == inputs) {
             return same.result.clone();
         }

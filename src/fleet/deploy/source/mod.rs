@@ -19,7 +19,8 @@ use crate::fleet::deploy::{NOTHING_DEPLOYED, failed};
 use quorate_base::ident::{HostName, counted, shown_up_to};
 use quorate_exchange::deploy::contents::{Gap, Unwanted};
 use quorate_exchange::deploy::{
-    BYTES_MAX, Checkout, Directory, EMPTY_MARK, PATH_BYTES_MAX, SITE_FILE, SourceFile, check_limits,
+    BYTES_MAX, Checkout, Directory, DirectoryError, EMPTY_MARK, PATH_BYTES_MAX, SITE_FILE,
+    SourceFile, check_limits,
 };
 use quorate_site::expand;
 
@@ -121,13 +122,9 @@ pub(crate) fn read<'a>(
     let root = path.canonicalize().map_err(|why| unreadable(path, &why))?;
     let listing = Listing::of(root.clone(), hosts);
     notes.push_str(&left_out(&listing));
-    let sizes = listing.entries.iter().filter_map(|(path, entry)| match entry {
-        Entry::File { size, .. } => Some((path.as_str(), *size)),
-        _ => None,
-    });
     let mut rejected = listing.rejected.clone();
     // The files of an oversized directory are never loaded.
-    if let Err(why) = check_limits(sizes) {
+    if let Err(why) = check_size(&listing) {
         let others = rejection(&rejected).map(|it| format!("{}\nerror: ", it.sentence));
         return Err(failed(format!("{}{why}", others.unwrap_or_default())));
     }
@@ -191,6 +188,22 @@ pub(crate) fn read<'a>(
         path: path.to_owned(),
         checkout: None,
     })
+}
+
+fn check_size(listing: &Listing) -> Result<(), DirectoryError> {
+    check_limits(listing.entries.iter().filter_map(|(path, entry)| match entry {
+        Entry::File { size, .. } => Some((path.as_str(), *size)),
+        _ => None,
+    }))
+}
+
+/// Says why a directory has too many files or bytes for [`read`]. Loads none of them.
+pub(crate) fn excess<'a>(
+    directory: &Path,
+    hosts: impl Iterator<Item = &'a HostName>,
+) -> Option<DirectoryError> {
+    let listing = Listing::of(directory.canonicalize().ok()?, hosts);
+    check_size(&listing).err().filter(|why| *why != DirectoryError::Empty)
 }
 
 /// Reads at most one byte more than a deploy may have. A pipe has no size to check beforehand.

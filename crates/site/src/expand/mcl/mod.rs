@@ -133,6 +133,8 @@ impl Reader<'_> {
             mcl::Program::compile((&role.folder, path), !role.name.is_empty(), self, &mut sink)?;
         sink.found.into_iter().for_each(|found| self.sink.add(found));
         self.check_mcl_exports(&program);
+        // Functions such as `os.family` read facts too, and no input names these.
+        self.read_facts.extend(quorate_base::facts::NAMES);
         for (input, span, has_default) in program.inputs() {
             let checked = match input {
                 Input::Labels => Ok(()),

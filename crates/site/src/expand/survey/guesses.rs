@@ -100,8 +100,13 @@ impl<'w> Guesses<'w> {
                 forms.any(|form| self.affect(form, self.place(placed, open)))
             }
         };
+        own || self.decide_use(placed)
+    }
+
+    /// Whether a guess decides that the host gets a declaration.
+    fn decide_use(&self, placed: &Placed<'w>) -> bool {
         let outer = self.walk.frames[placed.frame].parent;
-        own || self.is_open(placed.declaration.selector.as_ref())
+        self.is_open(placed.declaration.selector.as_ref())
             || outer.is_some_and(|(_, at)| self.decide_structure(&self.walk.placed[at]))
     }
 
@@ -121,6 +126,14 @@ impl<'w> Guesses<'w> {
 
         let place = self.place(placed, open);
         let unset = self.unset_reads(placed, open, found.span);
+        // The items come first, so a guess in another key cannot prevent an error in their list.
+        if let Some(list) = &open.for_each
+            && (list.span.start..list.span.end).contains(&found.span.start)
+            && unset.is_empty()
+            && !self.affect(list, place)
+        {
+            return if self.decide_use(placed) { Evidence::Likely } else { Evidence::Certain };
+        }
         if open.forms().any(|form| self.affect(form, place)) {
             let is_real = !unset.is_empty() && !unset.iter().any(|read| self.is_guess(read, place));
             return if is_real { Evidence::Likely } else { Evidence::Nothing };

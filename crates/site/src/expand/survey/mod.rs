@@ -16,7 +16,7 @@ use serde_json::json;
 
 use self::guesses::{Evidence, Guesses};
 use self::hosts::{ImaginedHost, Origin};
-use super::assemble::with_uses;
+use super::assemble::{is_about_size, with_uses};
 use super::walk::Walk;
 use super::{Host, Memo, Source, assertions};
 use quorate_base::diag::{Diagnostic, Severity, Span};
@@ -76,7 +76,14 @@ impl Source {
                         resources += walk.items;
                     }
                 }
-                Err(found) => report.add(found, Evidence::Likely, Some(imagined)),
+                Err(found) => {
+                    // Each further host would take seconds to reach the limit.
+                    let is_last = is_about_size(&found);
+                    report.add(found, Evidence::Likely, Some(imagined));
+                    if is_last {
+                        break;
+                    }
+                }
             }
         }
         report.0.into_values().collect()
@@ -114,6 +121,8 @@ impl Report {
     }
 
     fn add(&mut self, mut found: Diagnostic, evidence: Evidence, host: Option<&ImaginedHost>) {
+        // Other facts or labels would hardly make the site small enough.
+        let evidence = if is_about_size(&found) { Evidence::Certain } else { evidence };
         if evidence == Evidence::Nothing {
             return;
         }

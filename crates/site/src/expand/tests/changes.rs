@@ -204,3 +204,49 @@ edges: [{from: {kind: noop, name: x1}, to: {kind: noop, name: one}, if: me.label
     let wanted = ["10 -> one", "5 -> one", "6 -> one", "6 -> x1", "7 -> x1"];
     assert_eq!(edges_after_a_failure(text), wanted.map(|edge| format!("site.yaml:{edge}")));
 }
+
+#[test]
+fn site_knows_which_facts_it_can_read() {
+    let all = quorate_base::facts::NAMES.len();
+    for (text, count) in [
+        (format!("{FILE}{{{{ me.host }}}}"), 0),
+        (format!("{FILE}{{{{ me.facts.ip }}}}"), 1),
+        (format!("{FILE}{{{{ ansible_os_family }}}}"), 2),
+        (format!("{FILE}{{{{ me.facts[me.host] }}}}"), all),
+        (format!("{FILE}{{{{ me[me.host] }}}}"), all),
+        ("vars: {a: 1}\noverrides: [{if: me.facts.cpus > 1, set: {a: 2}}]".to_owned(), 1),
+        ("roles: [a]\n--- roles/a/role.mcl\nnoop \"a\" {}".to_owned(), all),
+    ] {
+        assert_eq!(site(&text).relevant_facts(&Facts::default()).len(), count, "{text}");
+    }
+}
+
+#[test]
+fn deploy_expands_only_what_it_has_changed() {
+    let (mut compiled, mut last) = (CompiledRoles::default(), Memo::default());
+    let mut deploy = |a: &str, b: &str| {
+        let files = InMemory::new(&format!(
+            "--- site.yaml\nlanguage: 3\ngraph: g\nvars: {{a: {a}, x: x}}\nroles: [r, s]\n\
+             --- roles/r/role.yaml\nresources: {{file: [{{name: /a, content: '{{{{ a }}}}'}}, \
+             {{name: /x, content: '{{{{ x }}}}'}}, {{name: /copy, source: '{{{{ x }}}}'}}]}}\n\
+             --- roles/r/x\n\
+             --- roles/s/role.yaml\nresources: {{file: [{{name: /b, content: '{b}{{{{ x }}}}'}}]}}"
+        ));
+        let text = files.0["site.yaml"].clone();
+        let reading = Source::read_changed("site.yaml", text, Arc::new(files), &mut compiled);
+        let mut memo = Memo::default();
+        memo.inherit(&last);
+        let (host, private) = (Machine::new("h1"), Private::default());
+        let expansion = reading.source.unwrap().for_host(host.with(&private), &mut memo);
+        last = memo;
+        expansion.program.unwrap()
+    };
+
+    let (old, new) = (deploy("one", "one"), deploy("two", "two"));
+    let pairs = old.resources.iter().zip(&new.resources);
+    let kept = pairs.filter(|(old, new)| old.fields.is_copy_of(&new.fields));
+    // Each deploy has its own copy of an input file.
+    assert_eq!(kept.map(|(old, _)| old.id.name()).collect::<Vec<_>>(), ["/x"]);
+    assert_eq!(field(&new, "file[/a]", "content").unwrap(), "two");
+    assert_eq!(field(&new, "file[/b]", "content").unwrap(), "twox");
+}
