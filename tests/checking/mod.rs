@@ -140,3 +140,19 @@ fn no_example_or_recipe_has_a_rule_without_exports() {
         assert!(report.contains(WARNING), "{report}");
     }
 }
+
+#[test]
+fn site_beyond_a_limit_fails_whatever_the_facts_are() {
+    assert_table(include_str!("limits.txt"));
+}
+
+#[test]
+fn directory_that_is_too_large_to_deploy_fails() {
+    let site = site("resources: {noop: [{name: a}]}\n--- large\n");
+    let large = fs::File::options().write(true).open(site.path("large")).expect("a file");
+    large.set_len(1 << 40).expect("a sparse file");
+    check(&site, ".", &["."]).exits(1).says("the limit for a deploy is 16 MiB");
+
+    site.write(".quorateignore", "large\n");
+    check(&site, ".", &["."]).exits(0);
+}
