@@ -2,6 +2,8 @@
 
 use std::path::PathBuf;
 
+use futures_util::FutureExt as _;
+use tokio::task::unconstrained;
 use tokio::time::Instant;
 
 use super::Agent;
@@ -29,6 +31,16 @@ impl Agent {
         self.live.rest_after(start.elapsed());
     }
 
+    /// Adds the other runs that have ended by now, if `ended` has an output. Each event with a new
+    /// value makes a whole graph, so many outputs must not come one by one.
+    pub(super) fn gather_outputs(&mut self, ended: &mut Vec<RunEnd>) {
+        if ended.iter().any(|run| run.vertex.resource.kind() == OUTPUT) {
+            while let Some(more) = unconstrained(self.executor.runs.next()).now_or_never() {
+                ended.extend(more);
+            }
+        }
+    }
+
     /// Gives the values of finished outputs to their readers. Call this before the engine learns
     /// that the runs have ended. It would otherwise start the readers with the old values.
     pub(super) async fn take_outputs(&mut self, ended: &mut [RunEnd]) {
@@ -54,11 +66,16 @@ impl Agent {
     fn hide_outputs(&self, run: &mut RunEnd) {
         let is_error = run.result.is_err();
         let Some(message) = Outcome::text_of(&mut run.result) else { return };
-        let edges = &self.executor.running.graph.edges;
-        for (output, value) in &self.desired.inputs().outputs {
-            if edges.contains_key(&(output.clone(), run.vertex.resource.clone())) {
-                *message = secrets::hide_input(message, value);
-            } else if is_error && value.len() >= FOREIGN_BYTES_MIN && !value.contains(['/', '.']) {
+        let outputs = &self.desired.inputs().outputs;
+        let predecessors = self.executor.engine.predecessors_of(&run.vertex.resource);
+        for value in predecessors.filter_map(|id| outputs.get(id)) {
+            *message = secrets::hide_input(message, value);
+        }
+        if !is_error {
+            return;
+        }
+        for value in outputs.values() {
+            if value.len() >= FOREIGN_BYTES_MIN && !value.contains(['/', '.']) {
                 *message = message.replace(value, secrets::HIDDEN);
             }
         }

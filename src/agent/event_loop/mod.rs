@@ -254,6 +254,7 @@ impl Agent {
         match event {
             LoopEvent::Executor(mut event) => {
                 if let ExecutorEvent::RunsEnded(ended) = &mut event {
+                    self.gather_outputs(ended);
                     self.forget_secret_content(ended);
                     self.take_outputs(ended).await;
                     self.take_catalog(ended).await;

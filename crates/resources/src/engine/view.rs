@@ -174,6 +174,12 @@ impl Engine {
         }
     }
 
+    /// Returns the resources that have an edge to `to`.
+    pub fn predecessors_of(&self, to: &ResourceId) -> impl Iterator<Item = &ResourceId> {
+        let all = self.position(to).into_iter().flat_map(|at| &self.slots[at].predecessors);
+        all.map(|from| &self.slots[*from].id.resource)
+    }
+
     /// The nearest predecessors that have failed or are blocked, also behind unchanged ones.
     fn blockers(&self, at: usize) -> Vec<&ResourceId> {
         let mut seen = BTreeSet::new();
