@@ -475,10 +475,10 @@ impl Host<'_> {
             let used = &self.process.tracker.used;
             let line = match &self.process.saved_header {
                 Some(saved) if saved.covers(&update.header) && update.changed.is_empty() => None,
-                Some(_) => Some(used.line(&update.header, update.changed.iter())),
+                Some(_) => Some(used.line(&update.header, update.changed.iter()).to_bytes()),
                 None => {
                     self.machine.state.exports.clear();
-                    Some(used.first_line(&update.header))
+                    Some(used.first_line(&update.header).to_bytes())
                 }
             };
             if let Some(line) = line {

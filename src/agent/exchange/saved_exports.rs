@@ -22,7 +22,7 @@ use tokio::time::Instant;
 
 use crate::agent::FULL_DISK_RETRY;
 use quorate_base::disk::Places;
-use quorate_base::state_file;
+use quorate_base::state_file::{self, Survives};
 use quorate_base::store::retry::Backoff;
 use quorate_base::task;
 use quorate_exchange::exchange::Address;
@@ -133,8 +133,11 @@ impl ExportsFile {
         changed: &BTreeSet<Address>,
         header: &Header,
     ) -> io::Result<bool> {
-        let Some(file) = self.file.clone() else { return Ok(false) };
-        let line = set.line(header, changed.iter());
+        // A change is appended with one write, so it must fit into memory beside the exports.
+        let Some(file) = self.file.clone().filter(|_| !set.are_most(changed)) else {
+            return Ok(false);
+        };
+        let line = set.line(header, changed.iter()).to_bytes();
         let Some(room) = self.room.checked_sub(line.len()) else { return Ok(false) };
         self.room = room;
         blocking(move || {
@@ -147,15 +150,16 @@ impl ExportsFile {
 
     async fn rewrite(&mut self, set: &WorkingSet, header: &Header) -> io::Result<()> {
         let line = set.first_line(header);
-        let room = line.len() + SLACK_BYTES;
         let path = self.path.clone();
-        let file = blocking(move || {
+        let written = blocking(move || {
             std::fs::create_dir_all(path.parent().unwrap_or(&path))?;
-            state_file::write_durably(&path, &line)?;
-            File::options().append(true).open(&path)
+            state_file::write_with(&path, Survives::PowerFailure, |file| line.write_to(file))?;
+            let file = File::options().append(true).open(&path)?;
+            Ok((file.metadata()?.len(), file))
         });
-        self.file = Some(Arc::new(file.await?));
-        self.room = room;
+        let (bytes, file) = written.await?;
+        self.file = Some(Arc::new(file));
+        self.room = bytes as usize + SLACK_BYTES;
         Ok(())
     }
 

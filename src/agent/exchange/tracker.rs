@@ -187,7 +187,7 @@ impl Tracker {
             host: me.host.clone(),
             roster: Roster::default(),
             used,
-            own: Roster::default(),
+            own: Roster::without_fields(),
             own_topics: BTreeSet::new(),
             has_own_news: false,
             parts: BTreeMap::new(),
@@ -359,7 +359,6 @@ impl Tracker {
             }
         }
         let turned = answered != part.answers;
-        let ours = of.is_own() && (self.take_own(&prefix, &message) || turned);
         if of == Followed::Presences {
             self.take_requests(&prefix, &message);
         }
@@ -369,8 +368,7 @@ impl Tracker {
                 FollowEvent::Changes(batch) => self.roster.apply(batch.changes),
                 FollowEvent::Lost(_) => false,
             };
-        }
-        if ours {
+        } else if self.take_own(&prefix, message) || turned {
             // Nothing looks up single exports in this roster.
             self.own.take_changes();
             self.was_registered |= self.own.present(&self.host).is_some();
@@ -397,23 +395,21 @@ impl Tracker {
 
     /// Applies a message, but only to this host's own keys. Returns false if the message only
     /// concerns other hosts, such as `h10` for `h1`.
-    fn take_own(&mut self, prefix: &str, message: &FollowEvent) -> bool {
+    fn take_own(&mut self, prefix: &str, message: FollowEvent) -> bool {
         match message {
-            FollowEvent::Reset(snapshot) => {
-                let mut own = snapshot.clone();
-                own.entries.retain(|entry| is_of(&entry.key, &self.host));
-                self.own.replace(prefix, own);
+            FollowEvent::Reset(mut snapshot) => {
+                snapshot.entries.retain(|entry| is_of(&entry.key, &self.host));
+                self.own.replace(prefix, snapshot);
                 true
             }
-            FollowEvent::Changes(batch) => {
-                let key = |change: &Change| match change {
+            FollowEvent::Changes(mut batch) => {
+                let was_empty = batch.changes.is_empty();
+                batch.changes.retain(|change| match change {
                     Change::Put(entry) => is_of(&entry.key, &self.host),
                     Change::Delete { key } => is_of(key, &self.host),
-                };
-                let own: Vec<Change> =
-                    batch.changes.iter().filter(|change| key(change)).cloned().collect();
-                let any = !own.is_empty() || batch.changes.is_empty();
-                self.own.apply(own);
+                });
+                let any = was_empty || !batch.changes.is_empty();
+                self.own.apply(batch.changes);
                 any
             }
             FollowEvent::Lost(_) => true,

@@ -21,6 +21,15 @@ use crate::task;
 /// Fails if the file system returns an error. After an error, the file normally keeps its old
 /// content. But if the final sync of the directory fails, the file already has the new content.
 pub fn write(path: &Path, content: &[u8], survives: Survives) -> io::Result<()> {
+    write_with(path, survives, |file| file.write_all(content))
+}
+
+/// Like [`write()`], for content that is too large to be held in memory.
+pub fn write_with(
+    path: &Path,
+    survives: Survives,
+    fill: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+) -> io::Result<()> {
     let path = std::path::absolute(path)?;
     let Some((folder, name)) = path.parent().zip(path.file_name()) else {
         return Err(io::ErrorKind::IsADirectory.into());
@@ -29,7 +38,7 @@ pub fn write(path: &Path, content: &[u8], survives: Survives) -> io::Result<()> 
     disk::remove_leftovers(dir.as_fd(), folder);
 
     let (mut temporary, mut file) = Temporary::file(dir.as_fd(), Mode::S_IRUSR | Mode::S_IWUSR)?;
-    file.write_all(content)?;
+    fill(&mut file)?;
     let mut places = Places::default();
     if survives == Survives::PowerFailure {
         temporary.sync(&file)?;

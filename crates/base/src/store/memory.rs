@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::{
     Batch, Change, Committed, Compare, Entry, LeaseId, Op, Rejection, Snapshot, Store, StoreError,
-    Txn, WATCH_QUEUE, WatchReceiver,
+    Txn, WatchReceiver,
 };
 use crate::task;
 
@@ -23,6 +23,8 @@ pub const HISTORY: usize = 8192;
 /// A soft limit on the number of changes in one [`Batch`]. The limit keeps the queues of slow
 /// readers small. A batch can exceed the limit, because a revision is never split between batches.
 const BATCH_CHANGES: usize = 256;
+/// The same for the size of its values.
+const BATCH_BYTES: usize = 256 << 10;
 
 /// An in-memory store. Clones share the same data.
 #[derive(Clone, Debug)]
@@ -69,7 +71,8 @@ impl Store for MemoryStore {
     }
 
     async fn watch(&self, prefix: &str, from: i64) -> Result<WatchReceiver, StoreError> {
-        let (to, batches) = mpsc::channel(WATCH_QUEUE);
+        // The history keeps the changes for a slow reader, so a longer queue would only copy them.
+        let (to, batches) = mpsc::channel(1);
         let news = self.shared.revisions.subscribe();
         let from = if from == 0 { self.shared.lock().revision + 1 } else { from };
         let shared = Arc::downgrade(&self.shared);
@@ -198,7 +201,8 @@ async fn expire(shared: Weak<Shared>, id: i64) {
 struct State {
     revision: i64,
     keys: BTreeMap<String, Stored>,
-    history: VecDeque<(i64, Change)>,
+    /// The revision, the key and the new value of each change. A deletion has no value.
+    history: VecDeque<(i64, String, Option<Stored>)>,
     history_limit: usize,
     /// The newest revision whose changes were dropped from the history.
     compacted: i64,
@@ -208,7 +212,7 @@ struct State {
 
 #[derive(Clone, Debug)]
 struct Stored {
-    value: Vec<u8>,
+    value: Arc<[u8]>,
     revision: i64,
     lease: Option<LeaseId>,
 }
@@ -236,15 +240,19 @@ impl State {
         if from <= self.compacted {
             return Err(StoreError::Compacted);
         }
-        let start = self.history.partition_point(|(revision, _)| *revision < from);
+        let start = self.history.partition_point(|(revision, ..)| *revision < from);
         let mut changes = Vec::new();
-        let mut newest = from;
-        for (revision, change) in self.history.range(start..) {
-            if changes.len() >= BATCH_CHANGES && *revision != newest {
+        let (mut newest, mut bytes) = (from, 0);
+        for (revision, key, stored) in self.history.range(start..) {
+            if (changes.len() >= BATCH_CHANGES || bytes >= BATCH_BYTES) && *revision != newest {
                 return Ok((Some(Batch { revision: newest, changes }), newest + 1));
             }
-            if key_of(change).starts_with(prefix) {
-                changes.push(change.clone());
+            if key.starts_with(prefix) {
+                bytes += stored.as_ref().map_or(0, |stored| stored.value.len());
+                changes.push(match stored {
+                    Some(stored) => Change::Put(entry(key, stored)),
+                    None => Change::Delete { key: key.clone() },
+                });
                 newest = *revision;
             }
         }
@@ -304,14 +312,14 @@ impl State {
                     if let Some(bound) = lease.and_then(|lease| self.leases.get_mut(&lease.0)) {
                         bound.keys.insert(key.clone());
                     }
-                    let stored = Stored { value, revision, lease };
-                    self.record(revision, Change::Put(entry(&key, &stored)));
+                    let stored = Stored { value: value.into(), revision, lease };
+                    self.record(revision, key.clone(), Some(stored.clone()));
                     self.keys.insert(key, stored);
                 }
                 Op::Delete { key } => {
                     self.unbind(&key);
                     if self.keys.remove(&key).is_some() {
-                        self.record(revision, Change::Delete { key });
+                        self.record(revision, key, None);
                     }
                 }
             }
@@ -326,18 +334,18 @@ impl State {
         }
     }
 
-    fn record(&mut self, revision: i64, change: Change) {
+    fn record(&mut self, revision: i64, key: String, stored: Option<Stored>) {
         self.revision = revision;
-        self.history.push_back((revision, change));
+        self.history.push_back((revision, key, stored));
     }
 
     /// Drops old revisions from the history, but never the newest one.
     fn trim_history(&mut self) {
         while self.history.len() > self.history_limit
-            && let Some(&(oldest, _)) = self.history.front()
+            && let Some(&(oldest, ..)) = self.history.front()
             && oldest < self.revision
         {
-            while self.history.front().is_some_and(|(revision, _)| *revision == oldest) {
+            while self.history.front().is_some_and(|(revision, ..)| *revision == oldest) {
                 self.history.pop_front();
             }
             self.compacted = oldest;
@@ -361,16 +369,9 @@ impl State {
 fn entry(key: &str, stored: &Stored) -> Entry {
     Entry {
         key: key.to_owned(),
-        value: stored.value.clone(),
+        value: stored.value.to_vec(),
         revision: stored.revision,
         lease: stored.lease,
-    }
-}
-
-fn key_of(change: &Change) -> &str {
-    match change {
-        Change::Put(entry) => &entry.key,
-        Change::Delete { key } => key,
     }
 }
 

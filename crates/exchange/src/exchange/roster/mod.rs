@@ -18,6 +18,7 @@ use super::records::keys::{self, Key};
 use super::records::record::{self, Body, Life};
 use super::{Address, Content, Export, ExportTopic, Exports, convergence};
 use quorate_base::ident::HostName;
+use quorate_base::spec::Fields;
 use quorate_base::store::host_settings::{self, HostSettings};
 use quorate_base::store::{Change, Entry, LeaseId, Snapshot};
 
@@ -81,9 +82,15 @@ pub struct Roster {
     bodies: Bodies,
     /// The topics that this agent watches; `None` means all.
     followed: Option<BTreeSet<ExportTopic>>,
+    drops_fields: bool,
 }
 
 impl Roster {
+    /// A roster whose exports are all empty. That is enough for [`Roster::own`].
+    pub fn without_fields() -> Self {
+        Roster { drops_fields: true, ..Roster::default() }
+    }
+
     /// Replaces everything below `prefix` with this snapshot. Returns whether the live exports have
     /// changed.
     pub fn replace(&mut self, prefix: &str, snapshot: Snapshot) -> bool {
@@ -315,7 +322,10 @@ impl Roster {
     fn put(&mut self, entry: Entry) {
         match keys::parse(&entry.key) {
             Some(Key::Record(address)) => {
-                let decoded = record::decode(&address.kind, &entry.value);
+                let mut decoded = record::decode(&address.kind, &entry.value);
+                if self.drops_fields {
+                    decoded.content = Content::Fields(Fields::new());
+                }
                 let known = self.bodies.read(StoredRecord {
                     life: decoded.life,
                     generation: decoded.generation,

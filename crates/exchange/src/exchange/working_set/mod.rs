@@ -41,7 +41,8 @@ enum Usability {
     Lost,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(into = "saved::SavedExport", try_from = "saved::SavedExport")]
 struct UsedExport {
     export: Arc<Export>,
     usability: Usability,
@@ -273,6 +274,11 @@ impl WorkingSet {
     /// Returns the addresses that have changed since the last call.
     pub fn take_changes(&mut self) -> BTreeSet<Address> {
         std::mem::take(&mut self.changed)
+    }
+
+    /// Whether these are many of the exports, and more than half of them.
+    pub fn are_most(&self, changed: &BTreeSet<Address>) -> bool {
+        changed.len() > MANY_CHANGES.max(self.exports.len() / 2)
     }
 
     /// Brings a list of [`WorkingSet::exports`] up to date. Clones of the list are not changed.

@@ -5,6 +5,7 @@
 //! Sealed fields stay sealed.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, BufWriter, Write};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -55,15 +56,16 @@ impl SavedExports {
     }
 }
 
+/// One line of the file. It shares its exports, and converts one at a time.
 #[derive(Serialize, Deserialize)]
-struct Line {
+pub struct SavedLine {
     v: u64,
     store: Option<u64>,
     revision: i64,
     since: u64,
     #[serde(default)]
     slots: Vec<(String, String)>,
-    exports: Vec<SavedExport>,
+    exports: Vec<UsedExport>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     removed: Vec<SavedAddress>,
 }
@@ -160,6 +162,21 @@ impl SavedExport {
     }
 }
 
+impl From<UsedExport> for SavedExport {
+    fn from(UsedExport { export, usability }: UsedExport) -> Self {
+        SavedExport { usability, ..SavedExport::of(&export) }
+    }
+}
+
+impl TryFrom<SavedExport> for UsedExport {
+    type Error = &'static str;
+
+    fn try_from(saved: SavedExport) -> Result<Self, Self::Error> {
+        let usability = saved.usability;
+        Ok(UsedExport { export: saved.read().ok_or("the record is damaged")?, usability })
+    }
+}
+
 /// Reads a file. Returns `None` if it is damaged, or has an unknown version.
 pub fn read(bytes: &[u8]) -> Option<SavedExports> {
     if bytes.is_empty() {
@@ -167,17 +184,15 @@ pub fn read(bytes: &[u8]) -> Option<SavedExports> {
     }
     let mut saved = SavedExports::default();
     for text in bytes.split_inclusive(|byte| *byte == b'\n') {
-        let line: Line = serde_json::from_slice(text).ok()?;
+        let line: SavedLine = serde_json::from_slice(text).ok()?;
         if !(1..=VERSION).contains(&line.v) {
             return None;
         }
         for address in line.removed {
             saved.exports.remove(&address.read()?);
         }
-        for export in line.exports {
-            let usability = export.usability;
-            let export = export.read()?;
-            saved.exports.insert(export.address.clone(), UsedExport { export, usability });
+        for used in line.exports {
+            saved.exports.insert(used.export.address.clone(), used);
         }
         saved.is_appendable = line.v == VERSION && text.ends_with(b"\n");
         saved.header = Header {
@@ -196,14 +211,18 @@ pub fn read(bytes: &[u8]) -> Option<SavedExports> {
 
 impl WorkingSet {
     /// The line that starts a file.
-    pub fn first_line(&self, header: &Header) -> Vec<u8> {
+    pub fn first_line(&self, header: &Header) -> SavedLine {
         self.line(header, self.exports.keys())
     }
 
     /// The line that saves a change of these addresses.
-    pub fn line<'a>(&self, header: &Header, changed: impl Iterator<Item = &'a Address>) -> Vec<u8> {
+    pub fn line<'a>(
+        &self,
+        header: &Header,
+        changed: impl Iterator<Item = &'a Address>,
+    ) -> SavedLine {
         let slot = |topic: &ExportTopic| (topic.channel.clone(), topic.kind.clone());
-        let mut line = Line {
+        let mut line = SavedLine {
             v: VERSION,
             store: header.store,
             revision: header.revision,
@@ -214,15 +233,25 @@ impl WorkingSet {
         };
         for address in changed {
             match self.exports.get(address) {
-                Some(UsedExport { export, usability }) => {
-                    line.exports
-                        .push(SavedExport { usability: *usability, ..SavedExport::of(export) });
-                }
+                Some(used) => line.exports.push(used.clone()),
                 None => line.removed.push(SavedAddress::of(address)),
             }
         }
-        let mut bytes = serde_json::to_vec(&line).expect("texts and numbers are JSON");
-        bytes.push(b'\n');
+        line
+    }
+}
+
+impl SavedLine {
+    pub fn write_to(&self, out: impl Write) -> io::Result<()> {
+        let mut out = BufWriter::new(out);
+        serde_json::to_writer(&mut out, self)?;
+        out.write_all(b"\n")?;
+        out.flush()
+    }
+
+    pub fn to_bytes(&self) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        self.write_to(&mut bytes).expect("texts and numbers are JSON");
         bytes
     }
 }

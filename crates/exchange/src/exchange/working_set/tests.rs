@@ -64,7 +64,7 @@ proptest! {
         ),
     ) {
         let mut set = WorkingSet::default();
-        let mut file = set.first_line(&header(1));
+        let mut file = set.first_line(&header(1)).to_bytes();
         let mut list = set.exports();
         for changes in rounds {
             for (name, text) in changes {
@@ -76,7 +76,7 @@ proptest! {
             }
             let changed = set.take_changes();
             set.catch_up(&mut list, &changed);
-            file.extend(set.line(&header(2), changed.iter()));
+            file.extend(set.line(&header(2), changed.iter()).to_bytes());
             prop_assert_eq!(&list, &set.exports());
         }
         let resumed = WorkingSet::resume(saved::read(&file).unwrap(), &me());

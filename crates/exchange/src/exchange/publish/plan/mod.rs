@@ -142,7 +142,7 @@ pub fn plan(
     let wanted = sorted(me, wanted, &mut messages);
     let mut sums: BTreeMap<String, Sum> = BTreeMap::new();
     let mut gone: BTreeSet<&Address> = own.records.keys().collect();
-    let mut named = BTreeSet::new();
+    let (mut named, mut last_kept) = (BTreeSet::new(), None);
     let (mut exports, mut stays, mut total) = (0, 0, 0);
     for (address, export) in &wanted {
         if let Some(why) = own.forbidden.get(&address.slot()) {
@@ -172,28 +172,32 @@ pub fn plan(
             messages.push(why);
             continue;
         }
-        let value = match writer.record(export) {
-            Ok(Written { value, body: None }) => value,
-            Ok(Written { value, body: Some((body, bytes)) }) => {
+        let digest = export.digest();
+        let is_there = writer.is_there(address, &digest, export.life);
+        // Most records are unchanged, and need no encoding. But a body may lack a piece.
+        if !is_there || own.records[address].body.is_some() {
+            let Written { value, body } = match writer.record(export) {
+                Ok(written) => written,
+                Err(why) => {
+                    messages.push(format!("XE02 {} is not published: {why}", address.id()));
+                    continue;
+                }
+            };
+            if let Some((body, bytes)) = body {
                 set.bodies.extend(writer.pieces(me, &body, &bytes));
                 named.insert(body.digest);
-                value
             }
-            Err(why) => {
-                messages.push(format!("XE02 {} is not published: {why}", address.id()));
-                continue;
+            if !is_there {
+                set.puts.push(Op::Put { key: keys::record(address), value, lease: None });
             }
-        };
+        }
+        if is_there {
+            last_kept = Some((address, export));
+        }
         messages.extend(export.left_out.clone());
         gone.remove(address);
         refused.remove(address);
         exports += 1;
-        let digest = export.digest();
-        let put = Op::Put { key: keys::record(address), value, lease: None };
-        match writer.is_there(address, &digest, export.life) {
-            true => set.kept.push(put),
-            false => set.puts.push(put),
-        }
         let sum = sums.entry(address.slot().to_string()).or_default();
         sum.add(Sum::of(&address.name, export.life, &digest));
     }
@@ -233,6 +237,11 @@ pub fn plan(
             messages,
             refused,
         };
+    }
+    if let Some((address, export)) = last_kept.filter(|_| put == 0)
+        && let Ok(Written { value, .. }) = writer.record(export)
+    {
+        set.kept = Some(Op::Put { key: keys::record(address), value, lease: None });
     }
     let publisher = Op::Put { key: keys::publisher(me), value: publisher, lease: None };
     let txns = writer.txns(me, set, publisher);
@@ -308,8 +317,8 @@ pub(super) struct RecordChanges {
     bodies: Vec<Op>,
     puts: Vec<Op>,
     deletes: Vec<Op>,
-    /// The writes that can be skipped, because the stored record is already up to date.
-    kept: Vec<Op>,
+    /// The write of a record that is already up to date. See [`parts`].
+    kept: Option<Op>,
 }
 
 /// An encoded record. If the export's fields are too large for the record, they are encoded
@@ -562,7 +571,7 @@ fn texts(value: &Value) -> usize {
 fn parts(mut set: RecordChanges, reserve: usize, marker: impl Fn(&str) -> Op) -> Vec<Vec<Op>> {
     let mut at_the_end = None;
     if set.puts.is_empty() {
-        if let Some(kept) = set.kept.pop() {
+        if let Some(kept) = set.kept.take() {
             set.puts.push(kept);
         } else if let Some(Op::Delete { key }) = set.deletes.pop() {
             set.puts.push(marker(&key));
