@@ -81,25 +81,31 @@ impl Which {
 
     /// Returns the state directory of the agent, and the agent's answer.
     pub(super) fn find(&self, topic: Topic) -> Result<(PathBuf, String), String> {
+        self.send(&socket::question(topic, false))
+    }
+
+    /// Like [`Which::find`], for any request line.
+    pub(super) fn send(&self, question: &str) -> Result<(PathBuf, String), String> {
         let around = Surroundings::read();
         if let Some(folder) = &self.prefix {
-            return ask(folder, topic);
+            return ask(folder, question);
         }
         if let Some(name) = &self.hostname {
-            let usual = ask(&default_state_dir(&around, name)?, topic);
+            let usual = ask(&default_state_dir(&around, name)?, question);
             // If no agent answers in the default directory, search the other directories. The agent
             // may be a service or use a temporary directory.
             let others = socket_dirs(&around).into_iter().filter(|folder| belongs_to(folder, name));
-            return usual.or_else(|why| others.flat_map(|one| ask(&one, topic)).next().ok_or(why));
+            return usual
+                .or_else(|why| others.flat_map(|one| ask(&one, question)).next().ok_or(why));
         }
-        if let Some(Ok(found)) = starter().map(|folder| ask(&folder, topic)) {
+        if let Some(Ok(found)) = starter().map(|folder| ask(&folder, question)) {
             return Ok(found);
         }
 
         let mut answers = Vec::new();
         let mut busy = None;
         for folder in socket_dirs(&around) {
-            match socket::ask(&folder, topic) {
+            match socket::exchange(&folder, question, socket::PATIENCE) {
                 Ok(answer) => answers.push((folder, answer)),
                 Err(why) if why.kind() == ErrorKind::TimedOut => {
                     busy = Some(no_answer(&folder, &why));
@@ -153,8 +159,8 @@ fn belongs_to(folder: &Path, name: &str) -> bool {
     identity["hostname"] == name
 }
 
-fn ask(folder: &Path, topic: Topic) -> Result<(PathBuf, String), String> {
-    socket::ask(folder, topic)
+fn ask(folder: &Path, question: &str) -> Result<(PathBuf, String), String> {
+    socket::exchange(folder, question, socket::PATIENCE)
         .map(|answer| (folder.to_owned(), answer))
         .map_err(|why| no_answer(folder, &why))
 }

@@ -153,12 +153,14 @@ pub(super) fn run(args: &Args) -> CommandResult {
         Verb::Explain(args) => args,
         Verb::Accept(args) => return accept(args),
     };
+    // The steps of all exports are large, and a list in text shows none. No export has an empty name.
+    let steps_of = args.resource.as_deref().or((!args.json).then_some(""));
     let found = match (&args.exports, &args.graph, &args.on) {
         (Some(exports), Some(graph), Some(host)) => explain_files(exports, graph, host),
         (None, Some(graph), Some(host)) => explain_current_exports(&args.connection, graph, host),
-        (_, _, Some(host)) => explain_host(&args.connection, host),
+        (_, _, Some(host)) => explain_host(&args.connection, host, steps_of),
         _ => match args.connection.target()? {
-            Target::Agent(_) => explain_agent(&args.connection.which),
+            Target::Agent(_) => explain_agent(&args.connection.which, steps_of),
             Target::Cluster(..) => {
                 Err(CommandError::failed("name the collecting host with --on HOST"))
             }
@@ -227,18 +229,31 @@ fn choose(
     Ok((all, true))
 }
 
-fn explain_agent(which: &Which) -> Result<Vec<Explained>, CommandError> {
+/// With `steps_of`, only the exports of that name need their steps.
+fn explain_agent(which: &Which, steps_of: Option<&str>) -> Result<Vec<Explained>, CommandError> {
+    if let Some(name) = steps_of {
+        let (_, answer) =
+            which.send(&socket::explain_question(name)).map_err(CommandError::failed)?;
+        // An older agent rejects this request.
+        if let Ok(all) = serde_json::from_str(&answer) {
+            return Ok(all);
+        }
+    }
     let answer = which.answer(Topic::Collect).map_err(CommandError::failed)?;
     serde_json::from_str(&answer)
         .map_err(|why| CommandError::failed(format!("{}: {why}", super::UNEXPECTED_ANSWER)))
 }
 
 /// Asks the agent of `host` why it does or does not collect each export.
-fn explain_host(connection: &Connection, host: &str) -> Result<Vec<Explained>, CommandError> {
+fn explain_host(
+    connection: &Connection,
+    host: &str,
+    steps_of: Option<&str>,
+) -> Result<Vec<Explained>, CommandError> {
     if let Target::Agent(_) = connection.target()? {
         let status = connection.which.answer(Topic::Status).map_err(CommandError::failed)?;
         if Status::parse(&status).is_ok_and(|status| status.host == host) {
-            return explain_agent(&connection.which);
+            return explain_agent(&connection.which, steps_of);
         }
     }
     block_on(Hosts::ask_one(connection, host, &Query::Collect)).map_err(|error| {

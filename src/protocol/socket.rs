@@ -91,6 +91,8 @@ pub(crate) enum Question {
     Get(Topic),
     /// Requests one answer immediately, and another after each change.
     Watch(Topic),
+    /// Like [`Topic::Collect`], but only the exports with this name get their steps.
+    Explain(String),
     /// Queries or changes the membership.
     Cluster(requests::Request),
     /// Allows a change that the agent has blocked for safety. One example is the switch to a
@@ -108,6 +110,11 @@ pub(crate) enum Question {
 /// again after each change.
 pub fn question(topic: Topic, follow: bool) -> String {
     line(&if follow { Question::Watch(topic) } else { Question::Get(topic) })
+}
+
+/// Builds the request line for [`Question::Explain`].
+pub(crate) fn explain_question(name: &str) -> String {
+    line(&Question::Explain(name.to_owned()))
 }
 
 /// Builds the request line for the events from now on. Each line of the answer is a `Listing` or

@@ -26,7 +26,7 @@ use quorate_base::metrics::{self, Cluster, Reading};
 use quorate_base::secrets;
 use quorate_base::task;
 use quorate_cluster::{ClusterStatus, Role};
-use quorate_exchange::desired;
+use quorate_exchange::exchange::collector::{self, RuleDelay, trace};
 use quorate_exchange::exchange::requests::document;
 use quorate_protocol::verdict::{Purpose, WaitCause, WaitReason};
 use quorate_resources::engine::{Timestamp, VertexView};
@@ -52,14 +52,20 @@ pub(super) fn answer(agent: &mut Agent, request: Request) {
             agent.exchange.tasks.follower.accept.send_modify(|count| *count += 1);
             reply(answer, json!(Accepted { doubted, v: 1 }).to_string());
         }
-        Topic::Exports | Topic::Collect => answer_with_all_exports(agent, topic, answer),
+        Topic::Exports | Topic::Collect => answer_with_all_exports(agent, topic, name, answer),
         Topic::Graph => reply(answer, agent.picture().to_string()),
         Topic::Metrics => reply(answer, agent.metrics()),
         Topic::Status => reply(answer, agent.status().to_json().to_string()),
     }
 }
 
-fn answer_with_all_exports(agent: &Agent, topic: Topic, answer: oneshot::Sender<String>) {
+/// With a `name`, only the exports of that name are explained step by step.
+fn answer_with_all_exports(
+    agent: &Agent,
+    topic: Topic,
+    name: Option<String>,
+    answer: oneshot::Sender<String>,
+) {
     let (store, source) = (agent.store.clone(), Arc::clone(agent.desired.source()));
     let (me, grants) =
         (agent.desired.inputs().me.clone(), Arc::clone(&agent.desired.inputs().site));
@@ -75,14 +81,27 @@ fn answer_with_all_exports(agent: &Agent, topic: Topic, answer: oneshot::Sender<
         let text = match topic {
             Topic::Exports => document::write(&exports),
             _ => {
-                let site = (&me, &grants);
-                let explained =
-                    desired::explain(&source.program, &exports, &collected, &delays, site);
-                json!(explained).to_string()
+                let input = collector::Input::new(&source.program, &me, &grants, &exports);
+                explanations(collector::Input { applied: &collected, ..input }, &delays, name)
             }
         };
         reply(answer, text);
     });
+}
+
+/// A list in JSON.
+fn explanations(input: collector::Input<'_>, delays: &[RuleDelay], name: Option<String>) -> String {
+    let mut text = "[".to_owned();
+    trace::explain_each(input, delays, |mut export| {
+        if name.as_ref().is_some_and(|name| !export.is_called(name)) {
+            export.steps.clear();
+        }
+        if text.len() > 1 {
+            text.push(',');
+        }
+        text += &json!(export).to_string();
+    });
+    text + "]"
 }
 
 impl Agent {

@@ -41,8 +41,8 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 pub struct Request {
     /// The requested topic.
     pub topic: Topic,
-    /// The name of the collect rule that is allowed to exceed its `max_drop`. Set only for
-    /// [`Topic::AcceptRule`].
+    /// The name of the collect rule that is allowed to exceed its `max_drop`. For
+    /// [`Topic::Collect`], the name of the only exports that need their steps.
     pub name: Option<String>,
     /// The channel for the answer, which is JSON.
     pub answer: oneshot::Sender<String>,
@@ -195,6 +195,7 @@ async fn serve(stream: tokio::net::UnixStream, server: SocketServer) -> std::io:
     let place = follows.then(|| server.watchers.clone().try_acquire_owned().ok()).flatten();
     let reply = match question {
         Ok(Question::Get(topic)) => server.answer(topic).await?,
+        Ok(Question::Explain(name)) => ask_loop(&server.sender, Topic::Collect, Some(name)).await?,
         Ok(Question::Accept(Accept::Store)) => {
             from_loop(&server.sender, Topic::AcceptStore).await?
         }

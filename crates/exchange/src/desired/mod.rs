@@ -9,7 +9,7 @@ use crate::exchange::collector::kept::KeepCause;
 use crate::exchange::collector::outcome::KeptHosts;
 use crate::exchange::collector::{
     self, AwaitedExport, Collector, CollectorStep, FirstResults, ImpliedEdges, KeptTemplates,
-    KnownExports, Problems, RuleDelay, SavedGuards, trace,
+    KnownExports, Problems, RuleDelay, SavedGuards,
 };
 use crate::exchange::convergence::NAMES_MAX;
 use crate::exchange::publish::plan::{self, WantedExport};
@@ -539,19 +539,6 @@ fn add_implied_edges(graph: &mut Graph, implied: &ImpliedEdges) {
 /// Returns the exports that this host should publish.
 pub fn exports(program: &Program, me: &ThisHost, policy: &Policy) -> Vec<WantedExport> {
     plan::wanted(program, me, policy)
-}
-
-/// Explains for each export whether this host collects it, and why. `collected` lists the collected
-/// resources that this host currently applies, and `delays` what its rules hold back.
-pub fn explain(
-    program: &Arc<Program>,
-    exports: &[Arc<Export>],
-    collected: &[Collected],
-    delays: &[RuleDelay],
-    (me, site): (&ThisHost, &Arc<Site>),
-) -> Vec<trace::Explained> {
-    let input = collector::Input::new(program, me, site, exports);
-    trace::explain(collector::Input { applied: collected, ..input }, delays)
 }
 
 /// Returns a warning if this host's name has the wrong capitalization in a `hosts` list. An example

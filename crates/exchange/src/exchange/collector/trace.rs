@@ -45,9 +45,23 @@ pub struct Explained {
     pub steps: Vec<(String, String)>,
 }
 
+impl Explained {
+    /// Whether the user has named this export, as `NAME` or `KIND[NAME]`.
+    pub fn is_called(&self, name: &str) -> bool {
+        self.name == name || format!("{}[{}]", self.kind, self.name) == name
+    }
+}
+
 /// Runs a new collector on `input`, and returns one explanation for each export, in input order.
 /// A new collector has no past, so `delays` has what the rules of a running agent hold back.
 pub fn explain(input: Input<'_>, delays: &[RuleDelay]) -> Vec<Explained> {
+    let mut all = Vec::new();
+    explain_each(input, delays, |one| all.push(one));
+    all
+}
+
+/// Like [`explain`], but holds only one explanation at a time. Each has a step for each rule.
+pub fn explain_each(input: Input<'_>, delays: &[RuleDelay], take: impl FnMut(Explained)) {
     let mut collector = Collector::default();
     let collection = collector.step(Duration::ZERO, input);
     let program = collector.program_here(input.program);
@@ -100,7 +114,7 @@ pub fn explain(input: Input<'_>, delays: &[RuleDelay]) -> Vec<Explained> {
         let held = held.or(delayed.map(|delay| delay.reason().summary()));
         explained(export, context.is_proved(export), (became, held), trace)
     };
-    input.exports.iter().map(one).collect()
+    input.exports.iter().map(one).for_each(take);
 }
 
 /// The state in the words of the text output. JSON keeps `held`.
