@@ -1,12 +1,14 @@
 //! `cargo xtask bench`: measures the built agent. The same run also measures a baseline, which is
 //! the best possible result on this machine.
 //!
-//! The exit code reports only whether all work was done. Slow results do not make the command fail.
+//! The exit code reports only whether all work was done. Slow results do not make the command fail,
+//! except in `growth`.
 
 mod cluster;
 mod collect;
 mod engine;
 mod file_events;
+mod growth;
 mod table;
 mod timed;
 
@@ -33,7 +35,7 @@ pub(crate) struct Args {
     /// How many rounds to measure [default: 20 for `cluster`, otherwise 100]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     rounds: Option<u32>,
-    /// With `cluster` or `collect`: run only these rows, for example `form,leader-fails`
+    /// With `cluster`, `collect` or `growth`: run only these rows, for example `form,leader-fails`
     ///
     /// Optional rows run only if you name them.
     ///
@@ -47,6 +49,13 @@ pub(crate) struct Args {
     /// Rows of `bench collect`:
     ///   export         an export reaches other hosts
     ///   discovery      lists follow a backend that changes, fails and dies, beside Consul
+    ///
+    /// Rows of `bench growth`:
+    ///   files, lines, settings, keys, outputs, roles, variables, exports, rules
+    ///                  each command on a site with few of these, and with ten times as many
+    ///   explain-memory an agent's memory during `collect explain`
+    ///   export-memory  an agent's memory with up to 128 MB of exports
+    ///   cfengine       1,000 lines in one file, beside CFEngine
     #[arg(verbatim_doc_comment, long, value_delimiter = ',', value_name = "ROWS")]
     rows: Vec<String>,
     /// The agents in the rows `host-cost` and `stall`, including the voters
@@ -75,7 +84,7 @@ struct Benchmark {
 /// The default number of rounds.
 const ROUNDS: u32 = 100;
 
-const BENCHMARKS: [Benchmark; 3] = [
+const BENCHMARKS: [Benchmark; 4] = [
     Benchmark {
         name: "engine",
         about: "time to create, check and repair many files, compared with CFEngine",
@@ -90,6 +99,11 @@ const BENCHMARKS: [Benchmark; 3] = [
         name: "collect",
         about: "time until exports reach other hosts, compared with plain etcd and with Consul",
         run: collect::run,
+    },
+    Benchmark {
+        name: "growth",
+        about: "cost of each command for ten times the input; fails if it is over 12 times as much",
+        run: growth::run,
     },
 ];
 

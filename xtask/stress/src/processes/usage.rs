@@ -13,6 +13,8 @@ use anyhow::Context;
 pub(crate) struct Usage {
     /// Resident memory.
     pub(crate) memory_kib: u64,
+    /// The most resident memory so far.
+    pub(crate) peak_kib: u64,
     /// The file-backed part of the resident memory. The kernel reclaims it when memory is short.
     pub(crate) mapped_kib: u64,
     /// Processor time since the process started.
@@ -34,6 +36,7 @@ impl Usage {
             let sleeps = field(&status, "voluntary_ctxt_switches:").unwrap_or(0);
             usage.sleeps.insert(thread.file_name(), sleeps);
             usage.memory_kib = field(&status, "VmRSS:").unwrap_or(usage.memory_kib);
+            usage.peak_kib = field(&status, "VmHWM:").unwrap_or(usage.peak_kib);
             usage.mapped_kib = field(&status, "RssFile:").unwrap_or(usage.mapped_kib);
         }
         Ok(usage)
