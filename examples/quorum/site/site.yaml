@@ -1,8 +1,8 @@
 language: 3
 graph: quorum
-groups:
-  zookeeper: [h1, h2, h3]
 vars:
-  ids: {h1: 1, h2: 2, h3: 3, h4: 4}
+  ids: {h1: 1, h2: 2, h3: 3}
+  version: "3.9.*"
+  heap: 64m
 roles:
-- {role: zookeeper, hosts: {groups: zookeeper}}
+- {role: zookeeper, hosts: [h1, h2, h3]}
