@@ -21,11 +21,11 @@ runs:
       run: |
         sudo apt-get update
         sudo apt-get install --yes mmdebstrap uidmap debian-archive-keyring
-        # Ubuntu forbids the user namespaces in which mmdebstrap builds Debian.
-        sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
+        # Ubuntu forbids the user namespaces in which mmdebstrap builds Debian. Older kernels lack this key.
+        sudo sysctl --ignore kernel.apparmor_restrict_unprivileged_userns=0
         # An action comes without `.git`, so its files name the version.
         cd "$GITHUB_ACTION_PATH"
-        version=$(find Cargo.lock crates xtask -type f -print0 | sort -z | xargs -0 sha256sum | sha256sum | cut -c -16)
+        version=$(find Cargo.toml Cargo.lock crates xtask -type f -print0 | sort -z | xargs -0 sha256sum | sha256sum | cut -c -16)
         echo "version=$version-$RUNNER_ARCH" >>"$GITHUB_OUTPUT"
     - id: program
       uses: actions/cache/restore@v5
@@ -35,7 +35,8 @@ runs:
     - name: Install
       if: steps.program.outputs.cache-hit != 'true'
       shell: bash
-      run: cargo install --locked --force --path "$GITHUB_ACTION_PATH/xtask/quorate-book"
+      # In the workspace, the project's own `rust-toolchain.toml` would choose the compiler.
+      run: cd "$GITHUB_ACTION_PATH" && cargo install --locked --force --path xtask/quorate-book
     - uses: actions/cache/save@v5
       if: steps.program.outputs.cache-hit != 'true'
       with:
