@@ -108,5 +108,22 @@ impl Error {
 /// False if the output of a command may say nothing of the body that it got.
 fn prints_body(step: &Step) -> bool {
     let command = Command::of(&step.command);
-    command.assigned().next().is_none() && !command.runs_any(&["wc", "sh", "bash"])
+    let cutting = ["head", "tail", "grep", "cut", "sed", "awk", "wc", "sh", "bash"];
+    command.assigned().next().is_none() && !command.runs_any(&cutting)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::document::tests::on_machines;
+
+    #[test]
+    fn part_of_an_error_page_does_not_show_the_error() {
+        for (command, is_finding) in [("curl -s db", false), ("curl -s db | head -n 1", true)] {
+            let page = on_machines(&format!("```console\n$ {command}\n<html>\n```")).unwrap();
+            let error = &errors(0, "web", &[Sign::parse("http 404 0 GET db ").unwrap()])[0];
+            let got = StepRecord { lines: vec!["<html>".to_owned()], ..StepRecord::default() };
+            assert_eq!(error.finding(&page.blocks[0], &[got]).is_some(), is_finding, "{command}");
+        }
+    }
 }
