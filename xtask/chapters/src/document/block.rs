@@ -221,8 +221,7 @@ pub struct Console {
     /// Whether the block runs its commands to completion, starts a background command, or stops
     /// one.
     pub(crate) mode: Mode,
-    /// If set, the command is retried until its output matches. The value is the time limit for
-    /// these retries.
+    /// How long the block is repeated until its output matches.
     pub(crate) eventually: Option<Duration>,
     /// Like `eventually`, for the last command alone. `eventually` then covers only the others.
     pub(crate) wait: Option<Duration>,
@@ -354,14 +353,12 @@ impl Console {
 pub struct Capture {
     /// The variable name: upper-case letters, digits and underscores.
     pub name: String,
-    /// A regular expression that is applied to the output. Its only capture group gives the value
-    /// of the variable.
+    /// Its only group gives the value.
     pub(crate) regex: regex::Regex,
 }
 
 impl Capture {
-    /// Extracts the variable's value from the first output line that matches the regular
-    /// expression.
+    /// The value in the first line that matches.
     pub fn of(&self, lines: &[String]) -> Option<String> {
         let found = lines.iter().find_map(|line| self.regex.captures(line))?;
         found.get(1).map(|value| value.as_str().to_owned())

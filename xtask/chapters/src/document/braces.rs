@@ -1,7 +1,7 @@
 //! Recognises the braces in which chapters once had their options, as in `console {node=web}`.
 //! Only `convert` reads them.
 
-use super::attributes::{self, Attribute};
+use super::attributes;
 use super::markup::Part;
 use super::{Problem, Source};
 use lab::surroundings::Hint;
@@ -19,10 +19,12 @@ pub(crate) fn has_old_key(code: &Part) -> bool {
         return false;
     };
     let words = attributes::split(inner.trim_end_matches('}')).unwrap_or_default();
-    let keys = Vec::from_iter(words.into_iter().map(|word| Attribute::of_word(word).key));
-    let are_all_shared = keys.iter().all(|key| SHARED_KEYS.contains(&key.as_str()));
-    keys.iter().any(|key| OWN_KEYS.split_whitespace().any(|own| own == key))
-        || (are_all_shared && !inner.contains(['"', '\'']) && keys.iter().any(|key| key != "lines"))
+    let keys = Vec::from_iter(words.iter().map(|word| attributes::pair(word).0));
+    let are_all_shared = keys.iter().all(|key| SHARED_KEYS.contains(key));
+    keys.iter().any(|key| OWN_KEYS.split_whitespace().any(|own| own == *key))
+        || (are_all_shared
+            && !inner.contains(['"', '\''])
+            && keys.iter().any(|key| *key != "lines"))
 }
 
 /// Reports the first fence with such braces, also in a comment.

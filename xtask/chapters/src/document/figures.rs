@@ -119,7 +119,7 @@ impl Made {
     }
 }
 
-/// The attributes of a `recording` block.
+/// The words of the mark `recording`.
 #[derive(Clone, Debug)]
 pub struct Clip {
     /// The ID of its first block. By default, that is the first block of the chapter.

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use super::values::Values;
 use super::{At, Problem};
-use lab::surroundings::Hint;
 use lab::{Agent, Debian};
 
 /// The keys of a header.
@@ -302,8 +301,6 @@ pub(crate) fn of_table(table: &toml::Table, at: &At) -> Result<Header, Vec<Probl
             }
             "needs" => needs(value).map(|needs| header.needs = needs),
             "fences" => fences(value).map(|fences| header.fences = fences),
-            "language" if value.as_integer() == Some(2) => Ok(()),
-            "language" => Err(format!("`{} convert` rewrites version 1", Hint::Book)),
             "timeout" => duration(value).map(|timeout| header.timeout = timeout),
             "command_timeout" => duration(value).map(|limit| header.command_timeout = limit),
             "strict" => switch(value).map(|on| header.is_strict = on),
@@ -566,7 +563,6 @@ mod tests {
             ),
             ("<!-- quorate: os = \"debian\", packages = \"cron\" -->", "expected a list"),
             ("<!-- quorate: os = \"debian\", packages = [\"-o\"] -->", "not the name of a"),
-            ("<!-- quorate: language = 1 -->", "convert` rewrites version 1"),
             ("<!-- quorate: fences = { a = 'b' } -->", "expected run, output or file"),
             ("<!-- quorate: voters = 1, systemd = true -->", "`systemd` does not work on nodes"),
             ("<!-- quorate: nodes = ['a', 'a'] -->", "`a` appears twice"),

@@ -378,7 +378,7 @@ impl Part {
     /// Whether the first line, comments apart, starts with a prompt.
     pub(crate) fn is_transcript(&self) -> bool {
         let mut lines = self.frame.body.iter();
-        lines.find(|line| !is_remark(line)).is_some_and(|line| line.starts_with("$ "))
+        lines.find(|line| !is_remark(line)).is_some_and(|line| after_dollar(line).is_some())
     }
 
     /// Whether a reader would take the block for commands.
@@ -388,7 +388,8 @@ impl Part {
         // MyST and Docusaurus put tabs into a longer fence.
         let is_tab = self.info.starts_with('{') || self.info == "mdx-code-block";
 
-        first.is_some_and(|line| line.trim_start().starts_with("$ ") || has_login_prompt(line))
+        first
+            .is_some_and(|line| after_dollar(line.trim_start()).is_some() || has_login_prompt(line))
             || FOR_CLIENTS.contains(&self.language().as_str())
             || (self.is_bare() && looks_like_command(&first_command(&self.frame.body)))
             || first.is_some_and(|line| client_prompt(line).is_some())
@@ -425,6 +426,16 @@ impl Part {
     }
 }
 
+/// Tools such as Python's `venv` put their name before the prompt.
+const ENVIRONMENT: &str = r"\([\w.-]+\) ";
+
+/// The rest of a line that starts with the prompt `$ ` or `(venv) $ `.
+pub(crate) fn after_dollar(line: &str) -> Option<&str> {
+    static PROMPT: LazyLock<Regex> =
+        LazyLock::new(|| Regex::new(&format!(r"^(?:{ENVIRONMENT})?\$ ")).expect("a constant"));
+    line.get(PROMPT.find(line)?.end()..)
+}
+
 /// A prompt that names its machine, such as `root@web:~# `.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct NamedPrompt<'l> {
@@ -440,7 +451,8 @@ impl NamedPrompt<'_> {
         static PROMPT: LazyLock<Regex> = LazyLock::new(|| {
             let name = r"(?:(?<user>[a-z_][\w.-]*)@)?(?<host>[A-Za-z][\w.-]*)";
             let directory = r"(?:: ?[~/][^\s#$]* ?|:| [^\s\]]+\] ?| [~/][^\s#$]* ?|\] ?)?";
-            Regex::new(&format!(r"^\[?{name}{directory}[#$](?: |$)")).expect("a constant")
+            Regex::new(&format!(r"^(?:{ENVIRONMENT})?\[?{name}{directory}[#$](?: |$)"))
+                .expect("a constant")
         });
         let found = PROMPT.captures(line)?;
         let (user, host) = (found.name("user").map(|it| it.as_str()), found.name("host")?.as_str());
@@ -480,7 +492,7 @@ pub(crate) fn first_command(body: &[String]) -> String {
     let first = body.iter().find(|line| !is_remark(line));
     let line =
         first.or(body.iter().find(|line| !line.trim().is_empty())).map_or("", |it| it.trim());
-    let bare = line.strip_prefix("$ ").or(line.strip_prefix("# "));
+    let bare = after_dollar(line).or(line.strip_prefix("# "));
     bare.or(NamedPrompt::of(line).map(|prompt| prompt.command)).unwrap_or(line).to_owned()
 }
 

@@ -27,7 +27,6 @@ use std::time::Duration;
 
 use sha2::{Digest, Sha256};
 
-use self::attributes::Attribute;
 pub use self::block::{Action, Block, Chapter, Console, Mode, Place, Step};
 use self::block::{Capture, InPage, Saving, Stderr};
 pub(crate) use self::block::{Finding, Frame, Layout, Role, Shown};
@@ -68,7 +67,7 @@ struct Reader<'a> {
     source: &'a Source,
     header: &'a Header,
     at: &'a At,
-    attributes: Vec<Attribute>,
+    words: attributes::Values,
     open: usize,
     close: usize,
     frame: Frame,
@@ -86,31 +85,32 @@ impl Reader<'_> {
         if place == Place::Nowhere {
             place = self.default_place();
         }
+        let caption = self.text("caption").unwrap_or_default();
         let action = if self.has("file") {
             self.file(&place)
         } else if self.has("event") {
-            self.event(&place, id.is_some())
+            self.event()
         } else if self.flag("picture") {
-            self.picture()
+            self.picture(caption)
         } else if self.flag("topology") {
-            Action::Topology { caption: self.text("caption").unwrap_or_default() }
+            Action::Topology { caption }
         } else if self.flag("timeline") {
-            Action::Timeline { caption: self.text("caption").unwrap_or_default() }
+            Action::Timeline { caption }
         } else if self.flag("recording") {
-            self.recording(&place)
+            self.recording(caption)
         } else if self.flag("provenance") {
             Action::Provenance
         } else if let Some(made) = self.made() {
-            Action::Made { made, caption: self.text("caption").unwrap_or_default() }
+            Action::Made { made, caption }
         } else if self.flag("norun") {
             Action::NotRun(self.text("reason").unwrap_or_default())
         } else {
             self.console(&place)
         };
-        let runs = action.has_output();
         let stops = matches!(&action, Action::Console(Console { mode: Mode::Stop { .. }, .. }));
-        let is_recording = matches!(action, Action::Recording(_));
-        if place == Place::Nowhere && runs && !stops && !is_recording {
+        let is_built =
+            matches!(action, Action::Provenance | Action::Recording(_) | Action::Replay { .. });
+        if place == Place::Nowhere && action.has_output() && !stops && !is_built {
             self.wrong("the block has neither `host` nor `node=`");
         }
         let asks_agent = matches!(
@@ -125,8 +125,8 @@ impl Reader<'_> {
                 "this block works only under `cargo xtask book`, with `agent` in the header",
             );
         }
-        if matches!(action, Action::Provenance) && !self.body().is_empty() {
-            self.wrong("`provenance` has no further lines: the build writes it");
+        if is_built && !self.frame.body.is_empty() {
+            self.wrong("this mark has no further lines, because the build writes its content");
         }
         if let (Place::Host, Action::Console(console)) = (&place, &action) {
             let foreign = console.steps.iter().any(|s| !s.command.starts_with("cargo xtask "));
@@ -139,8 +139,8 @@ impl Reader<'_> {
                 self.wrong("`stderr` and `tty` work only for commands in nodes");
             }
         }
-        for left in std::mem::take(&mut self.attributes) {
-            self.wrong(&format!("word `{}` has no meaning in this block", left.key));
+        for left in std::mem::take(&mut self.words).keys() {
+            self.wrong(&format!("word `{left}` has no meaning in this block"));
         }
         if !self.problems.is_empty() {
             return Err(self.problems);
@@ -168,28 +168,23 @@ impl Reader<'_> {
     }
 
     fn has(&self, key: &str) -> bool {
-        self.attributes.iter().any(|attribute| attribute.key == key)
-    }
-
-    fn take(&mut self, key: &str) -> Option<Attribute> {
-        let index = self.attributes.iter().position(|attribute| attribute.key == key)?;
-        Some(self.attributes.remove(index))
+        self.words.contains_key(key)
     }
 
     fn flag(&mut self, key: &str) -> bool {
-        let found = self.take(key);
-        if found.as_ref().is_some_and(|attribute| attribute.value.is_some()) {
+        let found = self.words.remove(key);
+        if matches!(found, Some(Some(_))) {
             self.wrong(&format!("word `{key}` takes no value"));
         }
         found.is_some()
     }
 
     fn text(&mut self, key: &str) -> Option<String> {
-        let found = self.take(key)?;
-        if found.value.as_deref().unwrap_or_default().is_empty() {
+        let found = self.words.remove(key)?;
+        if found.as_deref().unwrap_or_default().is_empty() {
             self.wrong(&format!("word `{key}` needs a value"));
         }
-        found.value
+        found
     }
 
     fn duration(&mut self, key: &str) -> Option<Duration> {
@@ -252,10 +247,7 @@ impl Reader<'_> {
         }
     }
 
-    fn event(&mut self, place: &Place, has_id: bool) -> Action {
-        if *place != Place::Nowhere || has_id {
-            self.wrong("an event names its nodes itself, and has no `node`, `host` or `id`");
-        }
+    fn event(&mut self) -> Action {
         let words = self.text("event").unwrap_or_default();
         let mut parts = attributes::split(&words).unwrap_or_default();
         let is_reset = parts.first().is_some_and(|first| first == "reset");
@@ -280,32 +272,23 @@ impl Reader<'_> {
         }
     }
 
-    fn picture(&mut self) -> Action {
-        let caption = self.text("caption").unwrap_or_default();
-        let (picture, mistakes) = Picture::parse(self.body(), caption, &self.header.names);
+    fn picture(&mut self, caption: String) -> Action {
+        let (picture, mistakes) = Picture::parse(&self.frame.body, caption, &self.header.names);
         for (line, why) in mistakes {
             self.problems.push(Problem::new(self.source.at(self.open + 1 + line), why));
         }
         Action::Picture(picture)
     }
 
-    fn recording(&mut self, place: &Place) -> Action {
-        if *place != Place::Nowhere || !self.body().is_empty() {
-            self.wrong("a recording shows all nodes, and has no `node`, no `host` and no body");
-        }
-        let caption = self.text("caption").unwrap_or_default();
+    fn recording(&mut self, caption: String) -> Action {
         if let Some(of) = self.text("of") {
             return Action::Replay { of, caption };
         }
         Action::Recording(Clip { from: self.text("from"), to: self.text("to"), caption })
     }
 
-    fn body(&self) -> &[String] {
-        &self.frame.body
-    }
-
     fn file(&mut self, place: &Place) -> Action {
-        let path = self.take("file").and_then(|word| word.value);
+        let path = self.words.remove("file").flatten();
         let is_inline = path.is_none();
         if path.as_ref().is_some_and(|path| path.starts_with('/')) {
             self.wrong("`file` must be relative to the page");
@@ -342,7 +325,7 @@ impl Reader<'_> {
 
     /// The words `append` and `replace`.
     fn saving(&mut self) -> Saving {
-        match (self.flag("append"), self.take("replace").map(|word| word.value)) {
+        match (self.flag("append"), self.words.remove("replace")) {
             (false, None) => Saving::Whole,
             (true, None) => Saving::Append,
             (false, Some(None)) => Saving::ReplaceSettings,
@@ -359,43 +342,27 @@ impl Reader<'_> {
         }
     }
 
-    /// Reads the attributes `commands`, `schema` and `graph`, which ask for a table of commands, a
-    /// table of fields and a picture of a graph. The agent generates their content.
+    /// Reads the marks `commands`, `schema` and `graph`, whose content the agent generates.
     fn made(&mut self) -> Option<Made> {
         if self.flag("commands") {
             return Some(Made::Commands);
         }
-        match (self.text("schema"), self.text("graph")) {
-            (Some(_), Some(_)) => {
-                self.wrong("a block cannot have both `schema` and `graph`");
-                None
-            }
-            (Some(part), None) => Some(Made::Fields(part)),
-            (None, Some(file)) => Some(Made::Graph(file)),
-            (None, None) => None,
-        }
+        self.text("schema").map(Made::Fields).or_else(|| self.text("graph").map(Made::Graph))
     }
 
     fn console(&mut self, place: &Place) -> Action {
-        let mode = match (self.text("bg"), self.text("stop")) {
-            (Some(_), Some(_)) => {
-                self.wrong("a block cannot have both `bg` and `stop`");
-                Mode::Run
-            }
-            (Some(name), None) => Mode::Start(name),
-            (None, Some(name)) => {
-                let words = [("INT", "INT"), ("TERM", "TERM")];
-                let signal = self.choice("signal", &words, "INT").to_owned();
-                Mode::Stop { name, signal }
-            }
-            (None, None) => Mode::Run,
+        let mode = if let Some(name) = self.text("stop") {
+            let words = [("INT", "INT"), ("TERM", "TERM")];
+            Mode::Stop { name, signal: self.choice("signal", &words, "INT").to_owned() }
+        } else {
+            self.text("bg").map_or(Mode::Run, Mode::Start)
         };
         let exits = self.exits();
         let exit = exits.last().copied();
         let eventually = self.duration("eventually");
         let every = self.duration("every").unwrap_or(EVERY);
         let timeout = self.duration("timeout").unwrap_or(self.header.command_timeout);
-        let is_exact = self.attributes.contains(&Attribute::of_word("match=exact".to_owned()));
+        let is_exact = self.words.get("match") == Some(&Some("exact".to_owned()));
         let how = self.how();
         let streams = [("join", Stderr::Join), ("split", Stderr::Split), ("drop", Stderr::Drop)];
         let stderr = self.choice("stderr", &streams, Stderr::Join);
@@ -448,7 +415,7 @@ impl Reader<'_> {
         })
     }
 
-    /// The attribute `http`: a list of status codes.
+    /// The word `http`: a list of status codes.
     fn http(&mut self) -> Vec<u16> {
         let Some(text) = self.text("http") else { return Vec::new() };
         let status = |word: &str| word.parse().ok().filter(|code| (400..600).contains(code));
@@ -459,7 +426,7 @@ impl Reader<'_> {
         codes.unwrap_or_default()
     }
 
-    /// The attribute `match`.
+    /// The word `match`.
     fn how(&mut self) -> Match {
         let ways = [
             ("exact", Match::Exact),
@@ -470,9 +437,9 @@ impl Reader<'_> {
         self.choice("match", &ways, Match::Exact)
     }
 
-    /// The attribute `tty`: width and height of a terminal.
+    /// The word `tty`: width and height of a terminal.
     fn terminal(&mut self) -> Option<(u16, u16)> {
-        let Some(text) = self.take("tty")?.value else { return Some(TERMINAL) };
+        let Some(text) = self.words.remove("tty")? else { return Some(TERMINAL) };
         let number = |text: &str| text.parse().ok().filter(|n| (20..=300).contains(n));
         let size = text.split_once('x').and_then(|(w, h)| Some((number(w)?, number(h)?)));
         if size.is_none() {
@@ -481,7 +448,7 @@ impl Reader<'_> {
         size
     }
 
-    /// The attribute `capture`: a name, a colon, and a regular expression with one group.
+    /// The word `capture`: a name, a colon, and a regular expression with one group.
     fn capture(&mut self) -> Option<Capture> {
         let text = self.text("capture")?;
         let (name, regex) = text.split_once(':').unwrap_or((&text, ""));

@@ -54,7 +54,8 @@ impl Sequence<'_> {
 
     fn block(&mut self, block: &mut Block) {
         let at = &block.at.clone();
-        if self.header.making == Making::Nothing && !block.action.is_idle() {
+        let is_listing = matches!(&block.action, Action::File(shown) if shown.to.is_none());
+        if self.header.making == Making::Nothing && !block.action.is_idle() && !is_listing {
             self.wrong(at, super::marks::NO_HEADER);
         }
         if self.header.making == Making::Page

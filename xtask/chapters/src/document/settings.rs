@@ -1,7 +1,5 @@
 //! Reads what `book.toml` says to this tool.
 
-use std::sync::Arc;
-
 use super::{At, Problem, header};
 
 /// The keys of `[preprocessor.quorate]` that mdBook reads.
@@ -26,7 +24,7 @@ pub(crate) struct Settings {
 /// Reads the text of `book.toml`, which messages call `file`. A book without it has an empty text.
 pub(crate) fn parse(text: &str, file: &str) -> Result<Settings, Vec<Problem>> {
     let at = |offset: usize| At {
-        file: Arc::from(file),
+        file: file.into(),
         line: text.bytes().take(offset).filter(|byte| *byte == b'\n').count() + 1,
     };
     let all: toml::Table = text.parse().map_err(|error: toml::de::Error| {

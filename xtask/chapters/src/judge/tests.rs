@@ -332,7 +332,7 @@ fn output_in_a_comment_is_named_as_not_compared() {
 const SHOWN: [&str; 12] =
     ["a", "b", "  a", "    a", "  a: 1", "    a: [..]", "a  b", "", "...", "[..]", "{}", "# a"];
 
-const PRINTED: [&str; 20] = [
+const PRINTED: [&str; 19] = [
     "a",
     "b",
     "  a",
@@ -349,7 +349,6 @@ const PRINTED: [&str; 20] = [
     "$",
     "$ a",
     "> a",
-    "? 1",
     "```",
     "-->",
     "at 2026-03-01T10:00:00Z",

@@ -321,6 +321,15 @@ mod tests {
     }
 
     #[test]
+    fn listing_is_compared_on_a_page_without_a_header() {
+        let (_parent, project) = book("", "<!-- quorate: file=x -->\n```\nold\n```\n");
+        project.write("src/x", "old\n").unwrap();
+        assert!(all(&project).is_ok());
+        project.write("src/x", "new\n").unwrap();
+        assert!(all(&project).unwrap_err().to_string().contains("differs from line 1 of src/x"));
+    }
+
+    #[test]
     fn page_means_the_same_in_a_book_and_outside() {
         let page = "<!-- quorate: nodes = 1 -->\n```sh\na\n```\n```console\n$ b\npid 7\n```\n";
         let (parent, book) = book("", page);

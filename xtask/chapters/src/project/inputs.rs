@@ -4,8 +4,11 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use anyhow::Context as _;
+
 use super::Project;
-use crate::document::{self, Action, Block, Chapter, Problem, problem};
+use crate::document::marks::includes::check_listing;
+use crate::document::{self, Action, Block, Chapter, Making, Problem, problem};
 use crate::record::{self, FileRecord, Files};
 
 /// The blocks that show or copy a file, each with its path.
@@ -65,14 +68,23 @@ pub(crate) fn check(project: &Project, chapter: &Chapter) -> Vec<Problem> {
     }) {
         check(&chapter.source.at(0), path, &locate(project, chapter, path));
     }
-    let mut binary = Vec::new();
+    let mut unfit = Vec::new();
     for (block, path) in file_blocks(chapter) {
         let file = project.root.join(path);
         check(&block.at, path, &file);
         if !block.hide && project.limit.read(&file).is_ok_and(|bytes| !record::is_text(&bytes)) {
             let text = format!("{path} is not text in UTF-8; to copy it unseen, add `hide`");
-            binary.push(Problem::new(block.at.clone(), text));
+            unfit.push(Problem::new(block.at.clone(), text));
+        } else if let Action::File(shown) = &block.action
+            && chapter.header.making == Making::Nothing
+            && block.shown_at.is_some()
+        {
+            // Such a page never runs, so its listings are compared here.
+            let text = project.limit.read_text(&file).context(format!("cannot read {path}"));
+            let result = text.and_then(|text| check_listing(&chapter.source, block, shown, &text));
+            unfit
+                .extend(result.err().map(|why| Problem::new(block.at.clone(), format!("{why:#}"))));
         }
     }
-    [problems, binary].concat()
+    [problems, unfit].concat()
 }

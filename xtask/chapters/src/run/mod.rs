@@ -88,9 +88,7 @@ pub(crate) struct Left {
     /// The values that `capture=` has extracted from command output, by name. Later commands refer
     /// to such a value as `${NAME}`.
     captured: BTreeMap<String, String>,
-    /// The events to show in timeline pictures. A block with the attribute `host` runs outside the
-    /// nodes. Each such block adds one event when it runs, unless the block is hidden. An event
-    /// holds the block's start time (Unix time in milliseconds) and the block's label.
+    /// For timelines: the start (in Unix milliseconds) and the label of each visible `host` block.
     events: Vec<(u64, String)>,
     /// The time at which each block has begun, in Unix milliseconds.
     starts: Vec<u64>,

@@ -2,7 +2,7 @@
 //! book.
 
 use crate::commands::trial::Trial;
-use crate::document::{Action, At};
+use crate::document::{Action, At, Making};
 use crate::render::escape;
 
 /// The JUnit message for the code blocks of a book chapter that was skipped. A chapter is skipped
@@ -106,6 +106,7 @@ fn suite(trial: &Trial) -> Suite {
             (Some(drift), ..) => Ending::Failed(drift.report()),
             (None, Some(_), _) => Ending::Good,
             (None, None, Action::Provenance) => continue,
+            (None, None, Action::File(_)) if chapter.header.making == Making::Nothing => continue,
             (None, None, Action::NotRun(reason)) => Ending::Skipped(reason.clone()),
             _ if trial.known => Ending::Skipped(KNOWN.to_owned()),
             _ => Ending::Skipped(trial.lacking.clone().unwrap_or_else(|| "not reached".into())),

@@ -88,7 +88,7 @@ fn of_book(folder: &Path) -> anyhow::Result<usize> {
     // The paths of version 1 start at the parent of the book, and its `host` blocks run there.
     let is_first = |(file, _): &(String, String)| {
         Old::load(file, &|path| project.read(path))
-            .is_ok_and(|old| old.version(language) == Version::One)
+            .is_ok_and(|old| old.version(language) == Version::One && !old.has_marks())
     };
     let has_root = project.settings.root.is_some();
     let needs_root = !has_root && language != Some(2) && pages(&project)?.iter().any(is_first);
@@ -103,16 +103,19 @@ fn of_book(folder: &Path) -> anyhow::Result<usize> {
         let record = project.read(&path).map(|text| serde_json::from_str::<ChapterRecord>(&text));
         let record =
             record.unwrap_or(Ok(ChapterRecord::default())).with_context(|| path.clone())?;
-        let was_chapter = old.has_only_header()
+        let is_page = record.schema == record::SCHEMA || (record.schema == 0 && old.has_marks());
+        let was_chapter = old.header().is_some()
             && (record.schema > 0 || (language == Some(2) && !has_only_pages));
-        if record.schema == record::SCHEMA || !(old.has_braces() || was_chapter) {
+        if !old.has_braces() && (is_page || !was_chapter) {
             continue;
         }
 
+        // In a page, only the blocks with braces change, and a record stays as it is.
+        let record = if is_page { ChapterRecord::default() } else { record };
         let version = old.version(language);
         let start =
             if has_root || version == Version::One { String::new() } else { project.inside("") };
-        let new = old.convert(Some((version, &start)), &record)?;
+        let new = old.convert((!is_page).then_some((version, &start)), &record)?;
         texts.insert(file.clone(), new.text.clone());
         chapters.push((file, page, new, record, path));
     }
@@ -182,13 +185,8 @@ fn checked(
     let mut blocks = chapter.own_blocks();
     for old in new.blocks.iter().filter(|old| !old.commands.is_empty()) {
         let has_them = |block: &crate::document::Block| {
-            let steps = block
-                .console()
-                .iter()
-                .flat_map(|it| &it.steps)
-                .map(|it| it.command.trim_end())
-                .collect::<Vec<_>>();
-            steps.into_iter().eq(old.commands.iter().map(|command| command.trim_end()))
+            let steps = block.console().into_iter().flat_map(|console| &console.steps);
+            steps.map(|it| it.command.trim_end()).eq(old.commands.iter().map(|it| it.trim_end()))
         };
         if !blocks.any(has_them) {
             let text = "a line with `> ` follows a complete command; start it with `$ `";
@@ -288,6 +286,16 @@ mod tests {
             let (_parent, project, chapter) = converted("version-1", change);
             assert!(drifts(&project, &chapter).contains(expected), "{change}");
         }
+    }
+
+    #[test]
+    fn braces_among_marks_are_converted_and_other_blocks_stay() {
+        let (_parent, project, chapter) = converted("version-2", "");
+        let text = chapter.source.text() + "```sh\na\n```\n";
+        project.write("src/stored.md", &format!("{text}```sh {{norun}}\nb\n```\n")).unwrap();
+        assert_eq!(of_book(&project.folder()).unwrap(), 1);
+        let expected = text + "<!-- quorate: skip -->\n```sh\nb\n```\n";
+        assert_eq!(project.read("src/stored.md").unwrap(), expected);
     }
 
     #[test]

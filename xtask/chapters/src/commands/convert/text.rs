@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use anyhow::{Context as _, ensure};
 use regex::Regex;
 
-use crate::document::attributes::{self, Attribute};
+use crate::document::attributes;
 use crate::document::marks::{self, relative};
 use crate::document::markup::{Part, is_fence};
 use crate::document::source::{Read, beside};
@@ -77,7 +77,7 @@ impl Words {
     /// Removes a word, and returns its value.
     fn take(&mut self, key: &str) -> Option<String> {
         let word = self.0.remove(self.position(key)?);
-        Some(Attribute::of_word(attributes::split(&word)?.pop()?).value.unwrap_or_default())
+        Some(attributes::pair(&attributes::split(&word)?.pop()?).1.unwrap_or_default().to_owned())
     }
 
     /// A comment with these words and further lines.
@@ -131,13 +131,16 @@ impl Old {
         Part::fences(&self.source.lines).any(|code| braces::has_old_key(&code))
     }
 
-    /// Whether its only comment for this program is a header in its first line.
-    pub(super) fn has_only_header(&self) -> bool {
-        let has_comment = |line: &String| line.contains(CHAPTER_HEADER);
-        self.header().is_some() && !self.source.lines[1..].iter().any(has_comment)
+    /// Whether it has marks in comments, which no chapter had.
+    pub(super) fn has_marks(&self) -> bool {
+        let lines = &self.source.lines;
+        let fences = Vec::from_iter(Part::fences(lines).map(|code| code.span.0..code.span.1));
+        let free = (0..lines.len()).filter(|line| fences.iter().all(|code| !code.contains(line)));
+        let mut texts = free.filter_map(|line| marks::own_text(&Part::comment(lines, line)?.0));
+        texts.any(|text| marks::is_mark(&text))
     }
 
-    fn header(&self) -> Option<toml::Table> {
+    pub(super) fn header(&self) -> Option<toml::Table> {
         let first = self.source.lines.first()?.trim();
         let keys = first.strip_prefix(CHAPTER_HEADER)?.strip_suffix("-->")?;
         crate::document::header::keys_of_page(keys, &self.source.at(0))
@@ -199,6 +202,9 @@ impl Old {
             let is_in_chapter = header.is_some() && chapter.is_some();
             let mut block = OldBlock { at, digest: None, commands: Vec::new() };
             let parts = if braces::has_old_key(&code) || (is_in_chapter && is_block(&code)) {
+                let above = lines[..open].iter().rfind(|it| !it.trim().is_empty());
+                let is_marked = above.is_some_and(|it| it.contains("quorate: run "));
+                ensure!(!is_marked, "{}: move the options in braces into the mark", block.at);
                 let words = Words::of(&code);
                 let has_copy = words.has("file") && !code.frame.body.iter().any(|it| is_fence(it));
                 let ends = [lines[open].clone(), lines[close].clone()];

@@ -9,7 +9,7 @@ use super::own_programs::OwnPrograms;
 use super::{files, prose, shape};
 use crate::document::header::FenceKind;
 use crate::document::marks::steps::{self, Prompt};
-use crate::document::marks::{after_front_matter, comments, is_mark, own_text};
+use crate::document::marks::{after_front_matter, comments, is_mark, name_and_words, own_text};
 use crate::document::markup::{self, Part, margin};
 use crate::document::{Header, Role, Source, Step};
 
@@ -165,8 +165,10 @@ pub(super) fn page<'s>(source: &'s Source, own: &OwnPrograms, shared: &toml::Tab
         } else if let Some((comment, true)) = Part::comment(lines, line) {
             match own_text(&comment) {
                 Some(text) if is_mark(&text) => {
-                    let name = text.split_whitespace().next().unwrap_or_default();
-                    has_mark = ["run", "output", "file", "skip"].contains(&name);
+                    let (name, words) = name_and_words(text.trim_start());
+                    let is_hidden = words.split_whitespace().any(|word| word == "hide");
+                    has_mark =
+                        ["run", "output", "skip"].contains(&name) || (name == "file" && !is_hidden);
                     if let Some(last) = page.codes.last_mut() {
                         last.has_expectation |= name == "expect";
                     }
@@ -184,6 +186,7 @@ pub(super) fn page<'s>(source: &'s Source, own: &OwnPrograms, shared: &toml::Tab
             // Such text is no sentence that leads to a block.
             line = other.span.1;
         } else {
+            has_mark &= margin(&lines[line]).1.is_empty();
             prose.extend([margin(&lines[line]).1, "\n"]);
         }
         line += 1;

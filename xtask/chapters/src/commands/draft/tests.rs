@@ -46,6 +46,11 @@ fn marks_for_one_node(text: &str) -> String {
 }
 
 #[test]
+fn block_that_shows_a_file_of_the_project_is_settled() {
+    assert_eq!(questions("<!-- quorate: -->|<!-- quorate: file=a to=/a -->|```|port 1|```"), "");
+}
+
+#[test]
 fn draft_follows_prompts_comments_and_instructions() {
     for (text, expected) in [
         (

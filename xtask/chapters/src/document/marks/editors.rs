@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::document::markup::{NamedPrompt, Part, is_remark};
+use crate::document::markup::{NamedPrompt, Part, after_dollar, is_remark};
 use crate::document::syntax::{self, Command};
 
 const EDITORS: [&str; 8] = ["vi", "vim", "nvim", "nano", "emacs", "editor", "sudoedit", "$EDITOR"];
@@ -34,7 +34,7 @@ pub(crate) fn divide(code: &Part) -> Vec<Section> {
     let mut sections: Vec<Section> = Vec::new();
     for (line, text) in (code.span.0 + 1..).zip(&code.frame.body) {
         let named = NamedPrompt::of(text);
-        let typed = named.map(|prompt| prompt.command).or(text.strip_prefix("$ "));
+        let typed = named.map(|prompt| prompt.command).or(after_dollar(text));
         let bare = sections.is_empty().then(|| text.trim_start_matches("# "));
         let file = typed.or(bare).and_then(|command| opened(command, named));
 

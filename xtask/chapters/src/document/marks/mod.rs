@@ -12,19 +12,17 @@ pub(crate) mod steps;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
-
 use regex::Regex;
 
 pub(crate) use self::chain::{keys_of, relative};
 use self::editors::{Opened, Section};
 use self::places::{Divider, Share};
 use self::steps::Prompt;
-use super::attributes::{self, Attribute};
+use super::attributes;
 use super::block::{Client, Failure, InPage, Skipped};
 use super::databases::{self, Database};
 use super::header::FenceKind;
-use super::markup::{self, Part, is_fence, is_remark, margin, starts_commands};
+use super::markup::{self, Part, after_dollar, is_fence, is_remark, margin, starts_commands};
 use super::source::Read;
 use super::syntax::{Command, Login};
 use super::{
@@ -156,7 +154,7 @@ pub(crate) fn is_mark(text: &str) -> bool {
 }
 
 /// Divides the text of a mark after its name. `file=PATH` is both the name and a word.
-fn name_and_words(text: &str) -> (&str, &str) {
+pub(crate) fn name_and_words(text: &str) -> (&str, &str) {
     let (first, rest) = text.split_at(text.find(char::is_whitespace).unwrap_or(text.len()));
     match first.split_once('=') {
         Some((name @ ("file" | "schema" | "graph"), _)) => (name, text),
@@ -199,32 +197,13 @@ struct Page<'s> {
 #[derive(Clone)]
 struct Words {
     at: At,
-    values: BTreeMap<String, Option<String>>,
+    values: attributes::Values,
 }
 
 impl Words {
     fn parse(text: &str, known: &str, at: &At) -> Result<Words, Vec<Problem>> {
-        Words::new(attributes::words(text, at)?.into_iter().map(Attribute::of_word), known, at)
-    }
-
-    /// Parses the words of the mark `stop`. The first one names the background command.
-    fn parse_stop(text: &str, known: &str, at: &At) -> Result<Words, Vec<Problem>> {
-        let mut words = attributes::words(text, at)?.into_iter();
-        let name = words.next().unwrap_or_default();
-        let stop = Attribute { key: "stop".to_owned(), value: Some(name) };
-        Words::new(std::iter::once(stop).chain(words.map(Attribute::of_word)), known, at)
-    }
-
-    fn new(
-        found: impl Iterator<Item = Attribute>,
-        known: &str,
-        at: &At,
-    ) -> Result<Words, Vec<Problem>> {
-        let found = attributes::checked(found, "word", &Vec::from_iter(known.split(' ')), at)?;
-        Ok(Words {
-            at: at.clone(),
-            values: found.into_iter().map(|it| (it.key, it.value)).collect(),
-        })
+        let values = attributes::parse(text, &Vec::from_iter(known.split(' ')), at)?;
+        Ok(Words { at: at.clone(), values })
     }
 
     fn with(mut self, key: &str, value: Option<&str>) -> Words {
@@ -262,7 +241,9 @@ fn new_client(command: &str, is_implied: bool) -> Client {
 
 /// Whether a mark asks for nothing that needs nodes.
 fn needs_no_header(text: &str) -> bool {
-    ["skip", "provenance", "recording"].contains(&name_and_words(text.trim_start()).0)
+    let (name, words) = name_and_words(text.trim_start());
+    let is_listing = name == "file" && !words.split_whitespace().any(|it| it.starts_with("to="));
+    is_listing || ["skip", "provenance", "recording"].contains(&name)
 }
 
 fn one(at: &At, message: impl Into<String>) -> Vec<Problem> {
@@ -500,7 +481,7 @@ impl Page<'_> {
                 let code_start = Some(comment.span.0);
                 let page = InPage { is_plain_transcript: true, code_start, ..InPage::default() };
                 let commands = Some((vec![step], page));
-                return self.add(Words::parse_stop(rest.trim(), known, &at)?, comment, commands);
+                return self.add(words(&format!("stop={}", rest.trim()))?, comment, commands);
             }
             _ => {}
         }
@@ -559,7 +540,7 @@ impl Page<'_> {
             words.check_dialogue()?;
         }
         let divider = match words.take("split") {
-            Some(_) if places::comments(code, &steps, &self.header).is_empty() => {
+            Some(_) if places::comments(code, &steps, &self.header, true).is_empty() => {
                 return Err(one(
                     &words.at,
                     "`split` needs a comment like `# on NODE` in the block",
@@ -574,6 +555,7 @@ impl Page<'_> {
         page.has_prompts = !matches!(prompt, Prompt::None);
         page.is_plain_transcript = code.frame.body.first().is_some_and(|it| it.starts_with("$ "))
             && (dialogue.is_none() && page.user.is_none() && divider == Divider::Nothing)
+            && !code.frame.body.iter().any(|it| it.starts_with('(') && after_dollar(it).is_some())
             && steps.iter().flat_map(|step| &step.remarks).all(|line| !line.starts_with('#'));
         page.prompt = dialogue;
         if page.has_prompts
@@ -809,13 +791,12 @@ impl Page<'_> {
     }
 
     fn reader<'r>(&'r self, words: &'r Words, code: &Part) -> Reader<'r> {
-        let attribute = |(key, value)| Attribute { key, value };
         Reader {
             source: self.source,
             header: &self.header,
             rules: self.rules,
             at: &words.at,
-            attributes: words.values.clone().into_iter().map(attribute).collect(),
+            words: words.values.clone(),
             open: code.span.0,
             close: code.span.1,
             frame: code.frame.clone(),

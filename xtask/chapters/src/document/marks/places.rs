@@ -32,7 +32,7 @@ pub(super) fn divide(
     divider: Divider,
 ) -> Result<Vec<Share>, (usize, String)> {
     let mut shares: Vec<Share> = Vec::new();
-    let mut comments = comments(code, &steps, header).into_iter().peekable();
+    let mut comments = comments(code, &steps, header, true).into_iter().peekable();
     let (mut nodes, mut user) = (Vec::new(), None);
     for step in steps {
         while let Some((_, named)) = comments.next_if(|(line, _)| *line < step.line) {
@@ -75,22 +75,31 @@ pub(super) fn ignored_comment(
     nodes: &[String],
 ) -> Option<Finding> {
     let is_other = |named: &Vec<String>| named.iter().any(|it| !nodes.contains(it));
-    let (line, named) = comments(code, steps, header).into_iter().find(|it| is_other(&it.1))?;
+    let (line, named) =
+        comments(code, steps, header, false).into_iter().find(|it| is_other(&it.1))?;
     let (named, nodes) = (named.join(", "), nodes.join(", "));
     let text = format!("the comment names {named}, but the commands run on {nodes}");
     Some(Finding::new(line, text, "to divide the block at such comments, mark it with `run split`"))
 }
 
-/// The comments between commands that name nodes, each with the index of its line.
-pub(super) fn comments(code: &Part, steps: &[Step], header: &Header) -> Vec<(usize, Vec<String>)> {
+/// The comments between commands that name nodes, each with the index of its line. A sentence such
+/// as `Start Redis on db` may also be about another node's server, so it counts only with `split`.
+pub(super) fn comments(
+    code: &Part,
+    steps: &[Step],
+    header: &Header,
+    is_split: bool,
+) -> Vec<(usize, Vec<String>)> {
+    let nodes_in = |text: &str| {
+        nodes_in_comment(text, &header.names, &|host| header.node_called(host).cloned())
+    };
     let mut found = Vec::new();
     let mut free = code.span.0 + 1;
     for step in steps {
         for line in free..step.line {
             let text = code.frame.body[line - code.span.0 - 1].trim().strip_prefix('#');
-            let nodes = nodes_in_comment(text.unwrap_or_default(), &header.names, &|host| {
-                header.node_called(host).cloned()
-            });
+            let end = text.and_then(|text| text.get(text.rfind(" on ")?..)).filter(|_| is_split);
+            let nodes = text.and_then(nodes_in).or_else(|| nodes_in(end?));
             found.extend(nodes.map(|nodes| (line, nodes)));
         }
         free = step.first + step.expected.len();

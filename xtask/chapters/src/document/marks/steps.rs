@@ -2,7 +2,7 @@
 
 use regex::Regex;
 
-use crate::document::markup::{NamedPrompt, Part, is_remark};
+use crate::document::markup::{NamedPrompt, Part, after_dollar, is_remark};
 use crate::document::syntax::Command;
 use crate::document::{Role, Step};
 
@@ -43,7 +43,7 @@ impl<'p> Prompt<'p> {
         match self {
             Prompt::None => Some(line).filter(|line| !is_remark(line)),
             Prompt::Dollar | Prompt::Client(_) => {
-                line.strip_prefix("$ ").filter(|rest| !rest.trim().is_empty())
+                after_dollar(line).filter(|rest| !rest.trim().is_empty())
             }
             Prompt::Named(is_node) => {
                 let prompt =

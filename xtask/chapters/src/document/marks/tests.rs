@@ -48,6 +48,8 @@ fn prompts_and_marked_comments_divide_a_block() {
         ("@run into='a && b'@|```|c|```", "3 db: { a && b; } <<'END_OF_BLOCK'"),
         ("```sh|web /etc # why|```", "2 db: web /etc # why"),
         ("@run split@|```sh|a|# On web and db:|b|# web needs it|c|```", "3 db: a; 6 db, web: b"),
+        ("@run split@|```sh|# Start it on web|a|# Turn on TLS on db|b|```", "3 web: a; 7 db: b"),
+        ("```console|$ a|(venv) $ b|out|```|```sh|(venv) root%web:~# c|```", "2 db: a; 7 web: c"),
         ("@run split@|```sh|# on web|cat <<E|# on db|E|```", "3 web: cat <<E"),
         (
             "@run split bg=x@|```sh|# on each node|a|# For machine 1|b|# web|c|```|@stop x@",
@@ -85,6 +87,7 @@ fn commands_are_found_as_people_write_them() {
         "{{% tab %}}|```console\r|$ a \\\r| b\r|```\r",
         "@run@||    a \\|     b||text",
         "{/* quorate: run */}|```text|a \\| b|```",
+        "```console|(.venv) $ a \\|>  b|```",
         "@setup|a \\| b|@",
         "Write `<!--`, or <!-- alone.|```sh|a \\| b|```|<!-- c -->",
     ] {

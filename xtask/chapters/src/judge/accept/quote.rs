@@ -1,6 +1,8 @@
 //! Escapes command output before it is written into a chapter. Text that the chapter parser would
 //! treat as syntax becomes a pattern: for example, `$ ls` becomes `{{re: [$]}} ls`.
 
+use crate::document::markup::after_dollar;
+
 /// Describes the code block that the output is written into.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Frame<'a> {
@@ -42,8 +44,8 @@ pub(crate) fn in_frame(line: &str, frame: Frame<'_>) -> String {
     let indent = &line[..line.len() - own.len()];
     if let Some(rest) = own.strip_prefix(frame.mark) {
         format!("{indent}{{{{re: {}}}}}{rest}", frame.mark)
-    } else if frame.commands && (line.starts_with("$ ") || line == "$") {
-        format!("{{{{re: [$]}}}}{}", &line[1..])
+    } else if frame.commands && (after_dollar(line).is_some() || line == "$") {
+        format!("{{{{re: [{}]}}}}{}", &line[..1], &line[1..])
     } else {
         line.to_owned()
     }
@@ -96,7 +98,7 @@ mod tests {
         for printed in [
             &["$ rm -r /"][..],
             &["> more", "> and more"],
-            &["out", "? 1"],
+            &["out", "(venv) $ a"],
             &["Use", "```", "code", "```", "then"],
             &["   ```", "````"],
             &["```console {node=h1 id=x}", "$ ls", "```"],
