@@ -75,14 +75,22 @@ pub(super) fn plan(
         site,
     };
     let mut plan = fates(entries, &now, plain);
-    // An uncertain plan leaves entries open, and the next one must still see why they have left.
     if last.is_none() || now.certainty == Certainty::Full {
         plan.revision.basis = Some(basis);
-    } else if has_other_values && only_adds_resources(before, &basis, site) {
-        // If these values change back, their resources must leave in doubt too.
-        let Basis { labels, facts, .. } = basis.clone();
-        plan.revision.basis = Some(Basis { labels, facts, ..before.clone() });
+        return plan;
     }
+
+    // An uncertain plan leaves entries open, and the next one must still see why they have left.
+    let mut kept = before.clone();
+    if is_new_site {
+        // Even the old site then counts as new, and explains what leaves with it.
+        kept.site.clear();
+    }
+    if has_other_values && only_adds_resources(before, &basis, site) {
+        // If these values change back, their resources must leave in doubt too.
+        (kept.labels, kept.facts) = (basis.labels.clone(), basis.facts.clone());
+    }
+    plan.revision.basis = (kept != *before).then_some(kept);
     plan
 }
 

@@ -245,6 +245,19 @@ fn rollback_together_with_a_new_label_holds_at_once() {
 }
 
 #[test]
+fn site_that_returns_after_an_uncertain_plan_holds_nothing() {
+    let mut host = Host::new();
+    host.basis.site = "old".to_owned();
+    host.conditions.lacks_declarations = true;
+    host.load();
+
+    host.conditions.lacks_declarations = false;
+    host.conditions.site = "old".into();
+    host.load();
+    assert_eq!(host.state().0, GONE);
+}
+
+#[test]
 fn holds_begin_exactly_at_their_limits() {
     let rows: [(Hold, Change, Fate); 9] = [
         (Hold::TooMany, |it| drop(it.entries.pop_last()), GONE),
