@@ -135,7 +135,8 @@ async fn answer(
     let holds = step.states.values().any(HostState::holds_undos);
     // A paused host causes no rollback, but the deploy has not reached it.
     let waits = step.states.values().any(|state| matches!(state, HostState::Busy(_)));
-    let code = if holds || waits || result.has_failed() { EXIT_HOSTS } else { 0 };
+    let is_unfinished = (holds || waits) && !output.wait().is_zero();
+    let code = if is_unfinished || result.has_failed() { EXIT_HOSTS } else { 0 };
 
     // The deploy is over, so a failure to learn about its rules is no error.
     let mut rules = Vec::new();

@@ -14,6 +14,7 @@ use quorate_exchange::deploy::preview::{Difference, Preview, ResourceChange};
 use quorate_exchange::turns::restarts_after_removal;
 use quorate_resources::ledger::{self, Hold, Owner};
 use quorate_resources::undo;
+use quorate_template::matching::Globs;
 
 impl Checked {
     /// Returns the exports, topics and hosts that this change withdraws.
@@ -81,9 +82,25 @@ impl Checked {
         }
     }
 
-    pub(super) fn note_emptied_rules(&mut self, host: &HostName, preview: &Preview<'_>) {
+    /// Notes the rules that lose their result, or a part of it through a probable typo.
+    pub(super) fn note_emptied_rules(
+        &mut self,
+        host: &HostName,
+        preview: &Preview<'_>,
+        known: &Known,
+    ) {
         for rule in preview.emptied_rules(host) {
             self.add_harm(host, Effect::EmptiesRule, mention(&shown(&rule)), false);
+        }
+
+        let is_known = |name: &str| {
+            let pattern = Globs::new(&[name.to_owned()]);
+            pattern.is_ok_and(|glob| known.hosts.keys().any(|host| glob.matches(host.as_str())))
+        };
+        for (rule, name) in preview.misspelt_rules(host, is_known) {
+            let subject = format!("a part of the result of {}", mention(&shown(&rule)));
+            self.add_harm(host, Effect::UndoesByName, subject.clone(), false);
+            self.harms.unmatched_names.insert(subject, name);
         }
     }
 

@@ -413,7 +413,7 @@ fn compare(
             }
             // Between two steps, a rule and its exports may not match yet.
             if new.is_site && change.depth != Depth::OneStep {
-                checked.note_emptied_rules(&host, &preview);
+                checked.note_emptied_rules(&host, &preview, known);
             }
         }
         checked.note_many_undos(&host);

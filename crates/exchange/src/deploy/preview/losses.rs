@@ -9,10 +9,10 @@ use super::mismatch::{predecessor, rules};
 use super::{LATER, Preview, Programs, settled, this_host};
 use crate::deploy::consent::Withdrawals;
 use crate::desired::Planner;
-use crate::exchange::collector::{Input, selection};
 use crate::exchange::roster::interest::Interest;
 use crate::exchange::{Address, Export};
 use quorate_base::ident::{HostName, ResourceId};
+use quorate_base::spec::rule::{Matcher, Where};
 use quorate_resources::graph::Program;
 use quorate_resources::ledger::CollectedFrom;
 
@@ -53,29 +53,86 @@ impl Preview<'_> {
             return Vec::new();
         }
 
-        let select = |program: &Arc<Program>, exports: &[Arc<Export>]| {
-            selection::by_rule(Input::new(program, &me, &self.scene.site, exports))
-        };
-        let at_end = select(after, &self.after);
+        let at_end = self.published_selection(host, after, &self.after);
         let mut emptied = Vec::from_iter(&new);
         emptied.retain(|rule| !rule.expect.may_be_empty && !at_end.contains_key(&rule.id));
         if emptied.is_empty() {
             return Vec::new();
         }
 
-        // The preview assumes that all declared exports are published, and the store must agree.
-        let at_start = select(before, &self.before);
-        let is_published = |declared: &Address| {
-            let mut stored = self.scene.exports.iter().map(|export| &export.address);
-            stored.any(|stored| stored.from == declared.from && stored.kind == declared.kind)
-        };
+        let at_start = self.published_selection(host, before, &self.before);
         emptied.retain(|rule| {
             // A rule without a name has the id of its position, which a new rule can take.
             let earlier = predecessor(rule, &old, &new).filter(|it| it.kinds == rule.kinds);
-            let selected = earlier.and_then(|it| at_start.get(&it.id));
-            selected.is_some_and(|selected| selected.iter().any(is_published))
+            earlier.is_some_and(|earlier| at_start.contains_key(&earlier.id))
         });
         emptied.into_iter().map(|rule| rule.id.clone()).collect()
+    }
+
+    /// The rules of a host that lose exports, and have a new name under `host` that matches none
+    /// of the `known` hosts. Each comes with that name.
+    pub fn misspelt_rules(
+        &self,
+        host: &HostName,
+        is_known: impl Fn(&str) -> bool,
+    ) -> Vec<(Arc<str>, String)> {
+        let Programs { before, after } = &self.scene.hosts[host];
+        let me = this_host(&self.scene.site, host);
+        let [old, new] = [before, after].map(|it| rules(&Interest::of(&it.collect, me.clone())));
+        let mut misspelt = Vec::new();
+        for rule in &new {
+            let Some(earlier) = predecessor(rule, &old, &new) else { continue };
+            let earlier_names = host_names(&earlier.filter);
+            let mut names = host_names(&rule.filter).into_iter();
+            let Some(name) = names.find(|name| !is_known(name) && !earlier_names.contains(name))
+            else {
+                continue;
+            };
+            let had = self.published_selection(host, before, &self.before).remove(&earlier.id);
+            let has = self.published_selection(host, after, &self.after).remove(&rule.id);
+            if had.zip(has).is_some_and(|(had, has)| has.len() < had.len()) {
+                misspelt.push((rule.id.clone(), name.to_owned()));
+            }
+        }
+        misspelt
+    }
+
+    /// What each rule of a program selects. An export that is declared already, but missing from
+    /// the store, does not count: its host is dead, or its check fails.
+    pub(super) fn published_selection(
+        &self,
+        host: &HostName,
+        program: &Arc<Program>,
+        exports: &[Arc<Export>],
+    ) -> BTreeMap<Arc<str>, Vec<Address>> {
+        let stored = self.scene.exports.iter().map(|export| &export.address);
+        let stored = BTreeSet::from_iter(stored.map(|address| (&address.from, &address.kind)));
+        let is_missing = |address: &Address| {
+            !stored.contains(&(&address.from, &address.kind))
+                && self.before.binary_search_by(|export| export.address.cmp(address)).is_ok()
+        };
+        let mut selection = self.selection(host, program, exports);
+        selection.retain(|_, addresses| {
+            addresses.retain(|address| !is_missing(address));
+            !addresses.is_empty()
+        });
+        selection
+    }
+}
+
+/// The host names and patterns that a condition lists.
+fn host_names(condition: &Where) -> Vec<&str> {
+    fn names_of(matcher: &Matcher) -> Vec<&str> {
+        match matcher {
+            Matcher::Is(name) | Matcher::Glob(name) => vec![name],
+            Matcher::Any(all) => all.iter().flat_map(names_of).collect(),
+            Matcher::Regex(_) | Matcher::Not(_) => Vec::new(),
+        }
+    }
+    match condition {
+        Where::All(all) | Where::Any(all) => all.iter().flat_map(host_names).collect(),
+        Where::Host(matcher) | Where::HostGroup { hosts: matcher, .. } => names_of(matcher),
+        _ => Vec::new(),
     }
 }
 
@@ -90,6 +147,31 @@ collect:
 - {rule: pool, hosts: [lb], kind: kv, where: {name: backend}, gather: {kind: file, name: list,
    path: /srv/list, content: '{{ exports | length }}'}}
 ";
+
+    #[test]
+    fn export_of_a_dead_host_keeps_no_rule_filled() {
+        let site = SITE.replace("[w1]", "[w1, w2]");
+        let mut scene = scene(&[("lb", &site, &site), ("w1", &site, &site), ("w2", &site, &site)]);
+        scene.exports = Preview::of(&scene).before[..1].to_vec().into();
+        scene.removed_host = Some(host("w1"));
+        assert_eq!(Preview::of(&scene).emptied_rules(&host("lb")).len(), 1);
+    }
+
+    #[test]
+    fn unknown_host_name_counts_only_if_the_rule_loses_exports() {
+        let with = |hosts: &str| {
+            let filter = format!("{{host: [{hosts}]}}");
+            SITE.replace("[w1]", "[w1, w2]").replace("{name: backend}", &filter)
+        };
+        for (hosts, count) in [("w1, w2x", 1), ("w1, w2, w3", 0), ("w1", 0)] {
+            let (old, new) = (with("w1, w2"), with(hosts));
+            let mut scene = scene(&[("lb", &old, &new), ("w1", &old, &new), ("w2", &old, &new)]);
+            scene.exports = Preview::of(&scene).before.into();
+            let is_known = |name: &str| ["w1", "w2"].contains(&name);
+            let found = Preview::of(&scene).misspelt_rules(&host("lb"), is_known);
+            assert_eq!(found.len(), count, "{hosts}");
+        }
+    }
 
     #[test]
     fn rule_is_emptied_unless_it_allows_that_or_leaves() {

@@ -108,7 +108,7 @@ impl Preview<'_> {
         here.full_rules().filter(|rule| is_meant(rule)).map(|rule| FullRule::clone(rule)).collect()
     }
 
-    fn selection(
+    pub(super) fn selection(
         &self,
         host: &HostName,
         program: &Arc<Program>,
@@ -161,7 +161,7 @@ impl Preview<'_> {
         let mut rules = self.rules_with(host, program, |rule| rule.expect.min > 1);
         if !rules.is_empty() {
             let [old, new] =
-                [&self.before, &self.after].map(|it| self.selection(host, program, it));
+                [&self.before, &self.after].map(|it| self.published_selection(host, program, it));
             rules.retain(|rule| {
                 let [old, new] = [&old, &new].map(|all| all.get(&rule.id).map_or(0, Vec::len));
                 0 < new && new < old && new < rule.expect.min
