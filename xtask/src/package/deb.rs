@@ -76,9 +76,9 @@ License: MIT or Apache-2.0
     if tree.join("usr/lib/quorate/bundled").exists() {
         copyright += "
 Files: usr/lib/quorate/bundled/*
-Copyright: the authors of etcd
-License: Apache-2.0
- The notices are in /usr/share/doc/quorate/etcd/.
+Copyright: the authors of etcd and of its libraries
+License: Apache-2.0 and others
+ The notices and licences are in /usr/share/doc/quorate/etcd/.
 ";
     }
     put(&tree.join(format!("usr/share/doc/{name}/copyright")), copyright.as_bytes(), 0o644)?;

@@ -15,6 +15,17 @@ const PACKAGES: [&str; 3] = ["etcd-server", "etcd-client", "busybox-static"];
 /// and sid has the current 3.5.
 pub const SUITES: [&str; 3] = ["bookworm", "trixie", "sid"];
 
+const NEWEST: &str = SUITES[SUITES.len() - 1];
+
+/// Writes the licences of the Go libraries that are linked into etcd to the file `libraries`.
+const COLLECT_LICENCES: &str = r#"sources=$(apt-cache -c apt.conf show etcd-server |
+    sed -n 's/^Static-Built-Using: //p' | sed 's/ ([^)]*)//g; s/, /|/g')
+apt-get -q -c apt.conf download "?source-package(\"^($sources)\$\") ?name(-dev\$)"
+for package in *.deb; do
+    printf '\n==== %s\n\n' "$(dpkg-deb --field "$package" Package)"
+    dpkg-deb --fsys-tarfile "$package" | tar -xO --wildcards './usr/share/doc/*/copyright'
+done >libraries"#;
+
 /// Unpacks the downloads into `root`. Ubuntu before 24.04 has an etcd that the agent rejects.
 const UNPACK: &str = r#"version=$(dpkg-deb --field etcd-server_*.deb Version)
 case $version in [0-2].* | 3.[0-3].*) echo "etcd $version is older than 3.4" >&2; exit 1; esac
@@ -56,20 +67,42 @@ pub async fn etcd_of_release(suite: &str) -> anyhow::Result<PathBuf> {
     Ok(etcd)
 }
 
-/// The files that quorate's packages bring of an etcd that enforces permissions. Each has its place
-/// here, its path in a package, and its mode.
-///
-/// # Errors
-/// Fails if apt works neither here nor in a container.
-pub async fn bundled_etcd() -> anyhow::Result<[(PathBuf, &'static str, u32); 4]> {
-    let etcd = etcd_of_release(SUITES[SUITES.len() - 1]).await?;
-    let copyright = etcd.with_file_name("../share/doc/etcd-server/copyright");
+/// A file of etcd: its place here, its path in a package, and its mode.
+type BundledFile = (PathBuf, &'static str, u32);
+
+/// The programs of an etcd that enforces permissions, as quorate's packages bring them.
+pub(super) async fn bundled_programs() -> anyhow::Result<[BundledFile; 2]> {
+    let etcd = etcd_of_release(NEWEST).await?;
     Ok([
-        (copyright, "usr/share/doc/quorate/etcd/copyright", 0o644),
-        (crate::paths::root().join("LICENSE-APACHE"), "usr/share/doc/quorate/etcd/LICENSE", 0o644),
         (etcd.with_file_name("etcdutl"), "usr/lib/quorate/bundled/etcdutl", 0o755),
         (etcd, "usr/lib/quorate/bundled/etcd", 0o755),
     ])
+}
+
+/// Those programs with their licences.
+///
+/// # Errors
+/// Fails if apt works neither here nor in a container.
+pub async fn bundled_etcd() -> anyhow::Result<Vec<BundledFile>> {
+    let mut files = Vec::from(bundled_programs().await?);
+    let home = fetched(Some(NEWEST));
+    let libraries = home.join("libraries");
+    if !libraries.is_file() {
+        let work = async |apt: &Apt| {
+            apt.update(Some(NEWEST), b"").await?;
+            apt.script(COLLECT_LICENCES).await?;
+            Ok(std::fs::rename(apt.result("libraries").await?, &libraries)?)
+        };
+        apt::with(Purpose::Packages, &home.with_file_name(""), &Ui::new(true, true), work).await?;
+    }
+
+    let copyright = home.join("usr/share/doc/etcd-server/copyright");
+    files.extend([
+        (copyright, "usr/share/doc/quorate/etcd/copyright", 0o644),
+        (libraries, "usr/share/doc/quorate/etcd/libraries", 0o644),
+        (crate::paths::root().join("LICENSE-APACHE"), "usr/share/doc/quorate/etcd/LICENSE", 0o644),
+    ]);
+    Ok(files)
 }
 
 /// Packs the newest etcd like a release of its makers, and returns the path of the archive.
@@ -77,7 +110,7 @@ pub async fn bundled_etcd() -> anyhow::Result<[(PathBuf, &'static str, u32); 4]>
 /// # Errors
 /// Fails if apt works neither here nor in a container.
 pub async fn etcd_archive() -> anyhow::Result<PathBuf> {
-    let etcd = etcd_of_release(SUITES[SUITES.len() - 1]).await?;
+    let etcd = etcd_of_release(NEWEST).await?;
     // The book names this path, so it does not follow cargo's settings.
     let target = crate::paths::root().join("target");
     std::fs::create_dir_all(&target)?;

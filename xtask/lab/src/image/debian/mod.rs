@@ -161,11 +161,8 @@ pub(super) async fn load(
     let given = image.given.clone();
     let mut bundled = Entries::new();
     if given.bundles_etcd {
-        for (source, place, mode) in fetch::bundled_etcd().await? {
-            // A node needs only the programs.
-            if place.starts_with("usr/lib/") {
-                bundled.insert(place.to_owned(), Entry::File(mode, read(&source)?));
-            }
+        for (source, place, mode) in fetch::bundled_programs().await? {
+            bundled.insert(place.to_owned(), Entry::File(mode, read(&source)?));
         }
     }
     let key = image.key.clone();
