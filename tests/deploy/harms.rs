@@ -281,6 +281,21 @@ fn rollback_returns_a_file_as_private_as_it_was() {
 
 #[test]
 #[ignore = "needs etcd"]
+fn rollback_creates_a_file_as_private_as_it_was() {
+    let cluster = pair();
+    cluster.write("x", "x");
+    let files = |mode: &str| {
+        format!("file: [{{name: 'HOME/f', content: x{mode}}}, {{name: 'HOME/g', source: x{mode}}}]")
+    };
+    for resources in [files(""), files(", mode: '0600'"), files(""), String::new()] {
+        deploy(&cluster, "", &resources, &["--again"]).exits(0);
+    }
+    cluster.ask(&["rollback"]).exits(0);
+    assert_eq!(["f", "g"].map(|name| mode_of(&cluster, "h2", name)), [0o600; 2]);
+}
+
+#[test]
+#[ignore = "needs etcd"]
 fn rollback_asks_if_a_private_mode_cannot_return() {
     let cluster = with_past("");
     let setting = "setting: [{name: password, file: 'HOME/f', value: x}]";

@@ -17,7 +17,7 @@ use crate::deploy::undoing::pair;
 
 /// The spellings of each resource. An empty one leaves the resource out.
 const RESOURCES: [(&str, &[&str]); 6] = [
-    ("file", &["", "name: 'HOME/a', content: x", "name: 'HOME/a', content: x, mode: '0755'"]),
+    ("file", &["", "name: 'HOME/a', content: x", "name: 'HOME/a', content: y, mode: '0755'"]),
     ("file", &["", "name: 'HOME/b', content: y", "name: 'HOME/b', symlink: true, source: a"]),
     (
         "file",

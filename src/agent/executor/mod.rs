@@ -5,6 +5,7 @@ mod batch;
 mod braking;
 mod causes;
 pub(crate) mod disk_sync;
+mod edit_groups;
 mod failed_changes;
 mod holding;
 #[cfg(test)]
@@ -706,6 +707,7 @@ impl Executor {
             recorder: recorder.filter(|_| apply),
             validation: None,
             replaces: None,
+            edits: None,
             in_graph: InGraph {
                 id: vertex.resource.clone(),
                 graph: self.running.graph.clone(),
@@ -713,11 +715,15 @@ impl Executor {
             },
             cancel: tokio_util::sync::CancellationToken::new(),
         };
+        let (edited, is_guarded) = (resource.edit_group(), guarded.is_some());
         let resource = guarded.unwrap_or(resource);
         self.failed_changes.run_starts(&vertex, &*resource);
         // The delay counts towards the timeout.
         let delay = timeout.map_or(delay, |timeout| delay.min(timeout / 4));
-        self.runs.start(vertex, run, resource, context, delay);
+        match edited.filter(|_| delay.is_zero()) {
+            Some(file) => self.runs.start_edit(file, is_guarded, vertex, run, resource, context),
+            None => self.runs.start(vertex, run, resource, context, delay),
+        }
         armed
     }
 

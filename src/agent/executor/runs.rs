@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
 use super::batch::{Batches, StagedRun};
+use super::edit_groups::{EditGroups, WaitingEdit};
 use super::run_queue::{READY, RunQueue};
 use super::threads::pool::Pool;
 use super::threads::relay::LoopPoll;
@@ -61,6 +62,7 @@ pub(crate) struct Runs {
     /// The thread pool for resources that make blocking calls.
     pool: Pool<Pooled, OpenDirectories>,
     batches: Batches,
+    edits: EditGroups,
     /// The runs that have not been submitted to the pool yet, because it is full.
     pub(super) queue: RunQueue,
     /// The runs that were cancelled for taking too long, each with the time limit that it exceeded.
@@ -78,6 +80,7 @@ impl Runs {
             tasks: JoinSet::new(),
             pool,
             batches: Batches::default(),
+            edits: EditGroups::default(),
             queue: RunQueue::default(),
             late: BTreeMap::new(),
             ready: 0,
@@ -149,21 +152,28 @@ impl Runs {
                 () = context.cancel.cancelled() => {}
             }
             if resource.blocks() {
-                return tokio::task::block_in_place(|| {
-                    run_blocking(vertex, run, resource, &context)
-                });
+                let run = || run_blocking(vertex, run, resource, &context);
+                return tokio::task::block_in_place(|| span.in_scope(run));
             }
-            let start = Instant::now();
-            if context.cancel.is_cancelled() {
-                return finish(vertex, run, resource, cancelled(), start, &context);
-            }
-            if !resource.is_border() {
-                begin_refresh(&context).await;
-            }
-            let result = AssertUnwindSafe(resource.run(&context)).catch_unwind().await;
-            finish(vertex, run, resource, result, start, &context)
+            AsyncRun { vertex, run, resource, context, span }.run().await
         };
-        self.tasks.spawn(task.instrument(span));
+        self.tasks.spawn(task);
+    }
+
+    /// Starts the run of an edit, together with the others of its file.
+    pub(super) fn start_edit(
+        &mut self,
+        file: String,
+        is_guarded: bool,
+        vertex: VertexId,
+        run: RunId,
+        resource: Arc<dyn Resource>,
+        context: Context,
+    ) {
+        self.tokens.insert(run, context.cancel.clone());
+        let (span, file) = (span(&vertex.resource, run), (file, context.within.clone()));
+        let run = AsyncRun { vertex, run, resource, context, span };
+        self.edits.add(file, WaitingEdit { run, is_guarded });
     }
 
     /// Whether the pool takes another run.
@@ -200,6 +210,7 @@ impl Runs {
                     self.batches.start(!self.queue.is_empty());
                     break ended;
                 }
+                ended = self.edits.finished() => break ended,
                 // An aborted task has no result.
                 one = self.tasks.join_next(), if !self.tasks.is_empty() => {
                     if let Some(Ok(one)) = one {
@@ -227,7 +238,44 @@ impl Runs {
         self.queue = RunQueue::default();
         self.ready = 0;
         self.tasks.shutdown().await;
+        self.edits.kill().await;
         self.tokens.clear();
+    }
+}
+
+/// The run of a resource that does not block its thread.
+pub(super) struct AsyncRun {
+    vertex: VertexId,
+    run: RunId,
+    resource: Arc<dyn Resource>,
+    pub(super) context: Context,
+    span: tracing::Span,
+}
+
+/// What the code of a resource has returned, unless it has panicked, and how long it took.
+type Attempt = (std::thread::Result<Result<Outcome, String>>, Duration);
+
+impl AsyncRun {
+    pub(super) async fn run(self) -> RunEnd {
+        let attempt = self.attempt().await;
+        self.finish(attempt)
+    }
+
+    pub(super) async fn attempt(&self) -> Attempt {
+        let start = Instant::now();
+        if self.context.cancel.is_cancelled() {
+            return cancelled();
+        }
+        if !self.resource.is_border() {
+            begin_refresh(&self.context).await;
+        }
+        let run = AssertUnwindSafe(self.resource.run(&self.context)).catch_unwind();
+        (run.instrument(self.span.clone()).await, start.elapsed())
+    }
+
+    pub(super) fn finish(self, attempt: Attempt) -> RunEnd {
+        let AsyncRun { vertex, run, resource, context, span } = self;
+        span.in_scope(|| finish(vertex, run, resource, attempt, &context))
     }
 }
 
@@ -252,18 +300,18 @@ pub(super) fn run_blocking(
 ) -> RunEnd {
     let start = Instant::now();
     if context.cancel.is_cancelled() {
-        return finish(vertex, run, resource, cancelled(), start, context);
+        return finish(vertex, run, resource, cancelled(), context);
     }
     let whole = || resource.run(context).now_or_never();
     let result = std::panic::catch_unwind(AssertUnwindSafe(whole));
     let waits = || Err("internal error: the resource returned no result".to_owned());
     let result = result.map(|result| result.unwrap_or_else(waits));
-    finish(vertex, run, resource, result, start, context)
+    finish(vertex, run, resource, (result, start.elapsed()), context)
 }
 
 /// The result of a run that was cancelled before it began.
-fn cancelled() -> std::thread::Result<Result<Outcome, String>> {
-    Ok(Err("cancelled".to_owned()))
+fn cancelled() -> Attempt {
+    (Ok(Err("cancelled".to_owned())), Duration::ZERO)
 }
 
 /// Collects the result of a run. A panic in the code of a resource kind fails only this run.
@@ -271,8 +319,7 @@ fn finish(
     vertex: VertexId,
     run: RunId,
     resource: Arc<dyn Resource>,
-    result: std::thread::Result<Result<Outcome, String>>,
-    start: Instant,
+    (result, took): Attempt,
     context: &Context,
 ) -> RunEnd {
     let mut result = result
@@ -283,7 +330,7 @@ fn finish(
     if let (Ok(Outcome::Unchanged), Some(recorder)) = (&result, &context.recorder) {
         recorder.note_unchanged();
     }
-    let ((sent, withheld, replaced), took) = (context.outbox.take_all(), start.elapsed());
+    let (sent, withheld, replaced) = context.outbox.take_all();
     let (refreshed, span) = (context.refresh, tracing::Span::current());
     RunEnd { vertex, run, resource, result, sent, withheld, replaced, refreshed, took, span }
 }

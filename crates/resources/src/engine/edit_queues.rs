@@ -1,4 +1,5 @@
-//! Lets the edits of one file run one at a time, in the order of their ranks.
+//! Lets the edits of one file run in the order of their ranks. Those that are ready start together,
+//! so that the agent can give them one read and one write.
 //!
 //! Each edit causes an event for all others. If the first pending edit always went next, a file
 //! with n new lines would need n² runs. So the queue moves on to its end before it starts over.
@@ -8,7 +9,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Engine, State};
+use super::vertex::VertexState;
+use super::{Engine, State, Timestamp};
+use crate::kind::VALIDATE;
 
 /// The queues of all files with several edits. Vertices are given by their slots.
 #[derive(Debug, Default)]
@@ -41,6 +44,14 @@ struct FileQueue {
 impl FileQueue {
     fn is_idle(&self) -> bool {
         self.pending.is_empty() && self.running.is_empty()
+    }
+}
+
+impl VertexState {
+    /// Whether nothing limits the run, and no command judges it.
+    fn may_run_in_group(&self) -> bool {
+        let meta = self.meta();
+        meta.sema.is_empty() && meta.timeout.is_none() && !self.vertex.fields.contains_key(VALIDATE)
     }
 }
 
@@ -104,9 +115,6 @@ impl Engine {
         let slot = &self.slots[at];
         if slot.state == State::Running {
             queue.running.insert(seat.place);
-            if queue.holder == Some(at) {
-                queue.next_place = seat.place + 1;
-            }
         } else if slot.state == State::Pending
             && !slot.awaits_rule
             && (slot.is_dirty() || !slot.awaits_token)
@@ -114,6 +122,24 @@ impl Engine {
             queue.pending.insert(seat.place);
         }
         self.edits.changed.insert(seat.queue);
+    }
+
+    /// Starts a vertex. An edit takes the next ones of its file along, as far as they are ready.
+    pub(super) fn start_with_next_edits(&mut self, now: Timestamp, at: usize) {
+        self.start(now, at);
+        let Some(&Seat { queue, mut place }) = self.edits.seats.get(&at) else { return };
+        while self.slots[at].may_run_in_group()
+            && let Some(&next) = self.edits.queues[queue].pending.range(place + 1..).next()
+        {
+            let member = self.edits.queues[queue].members[next];
+            let slot = &self.slots[member];
+            if !slot.may_run_in_group() || !slot.awaits_only_its_file() {
+                break;
+            }
+            self.start(now, member);
+            place = next;
+        }
+        self.edits.queues[queue].next_place = place + 1;
     }
 
     /// Lets the next edit start in each queue that has changed.

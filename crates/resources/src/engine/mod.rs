@@ -350,7 +350,7 @@ impl Engine {
         // no other vertex: its successors were waiting for it before, and they keep waiting while
         // it runs.
         while let Some(at) = self.ready.pop_first() {
-            self.start(now, at);
+            self.start_with_next_edits(now, at);
         }
         // Next, start the vertices that need locks. A ready vertex stays in the lock queues until
         // it gets all of its locks, so no other vertex can overtake it.
@@ -358,7 +358,7 @@ impl Engine {
             for (ticket, at) in candidates {
                 let slot = &self.slots[at];
                 if slot.is_ready() && self.locks.take(ticket, at, &slot.vertex.meta.sema) {
-                    self.start(now, at);
+                    self.start_with_next_edits(now, at);
                 }
             }
         }

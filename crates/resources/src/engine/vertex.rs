@@ -399,13 +399,19 @@ impl VertexState {
     /// Whether the vertex can start a run. The caller must still check the locks and the engine's
     /// mode.
     pub(super) fn is_ready(&self) -> bool {
+        !self.awaits_edit && self.awaits_only_its_file()
+    }
+
+    /// Whether the vertex is ready, apart from the earlier edits of its file.
+    pub(super) fn awaits_only_its_file(&self) -> bool {
         self.watch == Watch::Armed && self.is_due()
     }
 
     /// Whether the vertex waits for its locks. One with a fixed place already does while its watch
     /// is armed, so that no other overtakes it.
     pub(super) fn queues(&self) -> bool {
-        self.is_ready() || (self.place.is_some() && self.watch == Watch::Arming && self.is_due())
+        let keeps_place = self.place.is_some() && self.watch == Watch::Arming && !self.awaits_edit;
+        self.is_ready() || (keeps_place && self.is_due())
     }
 
     fn is_due(&self) -> bool {
@@ -413,7 +419,6 @@ impl VertexState {
             && self.is_dirty()
             && self.reasons > self.deferred_reasons
             && !self.awaits_old_run
-            && !self.awaits_edit
             && !self.awaits_rule
             && self.unfinished_predecessors == 0
             && !self.has_obstacle()

@@ -65,6 +65,7 @@ pub(crate) use self::replaced::read_content;
 pub use self::replaced::{COPIES_BYTES_MAX, COPY_BYTES_MAX};
 pub use self::source::{Reporter, Source};
 pub use crate::kinds::authorized_key::KeyEntry;
+pub use crate::kinds::edit::EditGroup;
 pub use crate::kinds::file::archive::ARCHIVE;
 pub use crate::kinds::file::undo::unrestored_original;
 pub use crate::kinds::hostname::note_agent_has_machine_name;
@@ -464,6 +465,8 @@ pub struct Context {
     pub validation: Option<Arc<Validation>>,
     /// Set if the edit of the run takes the place of old lines or settings.
     pub replaces: Option<Arc<ledger::OldEdits>>,
+    /// Set if the edit of the run shares its read and its write with others.
+    pub edits: Option<Arc<EditGroup>>,
     /// If this token is cancelled, the resource kills its child processes and returns soon.
     pub cancel: CancellationToken,
 }
@@ -491,6 +494,7 @@ impl Context {
             recorder: None,
             validation: None,
             replaces: None,
+            edits: None,
             in_graph,
             cancel: CancellationToken::new(),
         }
@@ -672,6 +676,10 @@ pub trait Resource: Send + Sync + Debug {
     /// The file to which the resource adds only a part. The agent does not let it create that file
     /// while a package may still bring it.
     fn adds_to(&self) -> Option<&Path> {
+        None
+    }
+    /// Names the file that the resource edits. Runs with the same name can share an [`EditGroup`].
+    fn edit_group(&self) -> Option<String> {
         None
     }
     /// For a unit that a refresh may only reload: the paths that it reads only when it starts.

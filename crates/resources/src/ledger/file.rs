@@ -295,11 +295,12 @@ impl Ledger {
 
     /// The open entry of a part.
     pub(super) fn open(&self, claim: &Claim) -> Option<Entry> {
-        let book = self.lock_unread();
-        match &book.unread {
-            Some(file) => file.open(claim),
-            None => book.open(claim).cloned(),
+        if let Some(file) = &self.lock_unread().unread
+            && file.has_few_entries(&claim.object)
+        {
+            return file.open(claim);
         }
+        self.lock().open(claim).cloned()
     }
 
     /// What the last agent has settled, for as long as nobody has needed all entries.

@@ -10,10 +10,10 @@ use tokio::sync::RwLock;
 
 use super::{Entry, Fate, Job, Needs, Newcomer, PUT_BACK, Reason, Revision, Step};
 use crate::kind::{Context, Hints, Outcome, Resource, Watch};
-use crate::kinds::edit;
 use crate::kinds::file::snapshot::{MISSING, Snapshot};
 use crate::kinds::validate::run_apart;
 use crate::machine::atomic_write::blocking;
+use crate::machine::path_lock;
 use quorate_base::ident::listed;
 
 /// How much content of old files the agent holds in memory, in bytes.
@@ -124,7 +124,7 @@ impl Asides {
                 aside.before.restore((&path).into(), &aside.content, None)?;
                 Ok(aside.entries)
             };
-            edit::alone(&path, restore)
+            path_lock::alone(&path, restore)
                 .map_err(|it| crate::machine::atomic_write::explain(&path, &it))
         })
         .await

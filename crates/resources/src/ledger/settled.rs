@@ -21,6 +21,8 @@ use quorate_base::state_file;
 const OBJECT_START: &[u8] = br#","object":"#;
 const OBJECT_END: &[u8] = br#","aspect":"#;
 
+const FEW_ENTRIES: usize = 12;
+
 /// Says for which inputs a plan would change nothing, and every resource has made its entries.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settlement {
@@ -105,6 +107,11 @@ impl SettledFile {
 
     pub(super) fn has_object(&self, object: &str) -> bool {
         self.lines_about(object).next().is_some()
+    }
+
+    /// Whether [`Self::open`] is quick. It parses all entries of the object, such as a file's lines.
+    pub(super) fn has_few_entries(&self, object: &str) -> bool {
+        self.lines_about(object).nth(FEW_ENTRIES).is_none()
     }
 
     /// The open entry of a part.

@@ -11,6 +11,7 @@ pub(crate) mod kernel_file;
 pub(crate) mod line_end;
 pub(crate) mod obstacle;
 pub(crate) mod path;
+pub(crate) mod path_lock;
 pub mod process;
 pub(crate) mod selinux;
 pub(crate) mod small_file;

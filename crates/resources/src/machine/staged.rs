@@ -3,6 +3,7 @@
 
 use std::fs::File;
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use nix::fcntl::openat;
@@ -11,6 +12,7 @@ use nix::sys::stat::Mode;
 use super::confine::ConfinedPath;
 use super::directory::{OpenDirectories, OpenDirectory, reading};
 use super::directory_turn::DirectoryTurns;
+use super::path_lock;
 use crate::kind::replaced::OldFile;
 use crate::kind::{MoveAnnouncer, Replaced};
 use quorate_base::disk::{Places, RECORDS, Temporary};
@@ -27,6 +29,8 @@ pub struct Staged {
     mover: MoveAnnouncer,
     /// The files from which the content comes. `None` for a new file.
     sources: Option<Vec<PathBuf>>,
+    /// The mode, owner and group of the old file when the temporary one was written.
+    old_rights: Option<[u32; 3]>,
 }
 
 impl Staged {
@@ -35,6 +39,7 @@ impl Staged {
         at: ConfinedPath<'_>,
         temporary: PathBuf,
         sources: Option<Vec<PathBuf>>,
+        old_rights: Option<[u32; 3]>,
         mover: MoveAnnouncer,
     ) -> Staged {
         Staged {
@@ -43,6 +48,7 @@ impl Staged {
             temporary: Some(temporary),
             mover,
             sources,
+            old_rights,
         }
     }
 
@@ -53,10 +59,16 @@ impl Staged {
     fn put(&mut self, directories: &OpenDirectories) -> io::Result<Option<Replaced>> {
         let at = ConfinedPath { path: &self.path, within: self.within.as_deref() };
         let directory = OpenDirectory::along(at, directories)?;
-        let old = self.sources.take().map(|sources| {
-            let opened = openat(directory.dir(), directory.name(), reading(), Mode::empty());
-            OldFile::new(opened.ok().map(File::from), sources)
-        });
+        let open = || openat(directory.dir(), directory.name(), reading(), Mode::empty());
+        let old = self.sources.as_ref().and_then(|_| open().ok()).map(File::from);
+        // The rename would take back a `chmod` or a `chown` from the time of the sync.
+        if let Some((old, rights)) = old.as_ref().zip(self.old_rights) {
+            let now = old.metadata()?;
+            if [now.mode() & 0o7777, now.uid(), now.gid()] != rights {
+                return Err(io::Error::other("its owner or mode has changed meanwhile"));
+            }
+        }
+        let old = self.sources.take().map(|sources| OldFile::new(old, sources));
 
         let name = self.temporary.take().unwrap_or_default();
         let temporary = Temporary::of_batch(directory.dir(), name.clone());
@@ -89,5 +101,9 @@ pub fn put_all(mut all: Vec<Staged>) -> io::Result<Vec<io::Result<Option<Replace
     RECORDS.flush()?;
 
     let directories = OpenDirectories::keeping(&DirectoryTurns::default());
-    Ok(all.iter_mut().map(|staged| staged.put(&directories)).collect())
+    let put = |staged: &mut Staged| {
+        let path = staged.path.clone();
+        path_lock::alone(&path, || staged.put(&directories))
+    };
+    Ok(all.iter_mut().map(put).collect())
 }

@@ -100,6 +100,11 @@ pub(super) fn retire_earlier(current: Option<&KeyEntry>, cx: &Context) -> Result
         if super::undo::is_left_to_the_ledger(old, cx)? {
             continue;
         }
+        // The record below must not forget a key that only a draft has lost.
+        if let Some(group) = &cx.edits {
+            group.dissolve();
+            return Ok(false);
+        }
         let stays = |path: &Path| {
             current.is_some_and(|it| it.is_at(&old.fingerprint, path))
                 || old.is_declared_in(path, cx)

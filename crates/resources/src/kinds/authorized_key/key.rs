@@ -2,9 +2,11 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
+use memchr::memmem::Finder;
 use sha2::{Digest, Sha256};
 
 use crate::kinds::edit::Edit;
+use crate::kinds::lines;
 use crate::machine::line_end;
 
 /// The parts of one line.
@@ -84,12 +86,23 @@ pub(super) fn fingerprint(key: &str) -> String {
     format!("SHA256:{}", STANDARD_NO_PAD.encode(digest))
 }
 
+/// Finds the lines that may have the key of `line`, or all lines without one. A key has only one
+/// spelling in base64, so the other lines need no fingerprint.
+pub(super) fn finder(line: Option<&str>) -> Finder<'_> {
+    Finder::new(line.and_then(KeyLine::parse).map_or("", |line| line.key))
+}
+
 /// Plans a file in which `wanted` is the only line whose key has the fingerprint `key`. Without
 /// `wanted`, none stays.
 pub(super) fn plan(old: &[u8], key: &str, wanted: Option<&str>) -> Option<Edit> {
     let mut content = Vec::with_capacity(old.len());
     let mut missing = wanted;
-    for line in old.split_inclusive(|byte| *byte == b'\n') {
+    let finder = finder(wanted);
+    for line in lines::of(old) {
+        if finder.find(line).is_none() {
+            content.extend(line);
+            continue;
+        }
         let text = String::from_utf8_lossy(line);
         match KeyLine::parse(&text).filter(|found| fingerprint(found.key) == key) {
             None => content.extend(line),

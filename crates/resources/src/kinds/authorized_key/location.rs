@@ -14,7 +14,7 @@ use nix::fcntl::{OFlag, openat};
 use nix::sys::stat::{Mode, mkdirat};
 use nix::unistd::{Uid, User};
 
-use crate::kinds::edit::Location;
+use crate::kinds::edit::{DraftWriter, Location};
 use crate::kinds::file::entry::{DirEntry, EntryKind};
 use crate::machine::atomic_write::NewFile;
 use crate::machine::confine::ConfinedPath;
@@ -79,6 +79,15 @@ impl Location for KeyFile<'_> {
             here = entry.enter()?;
         }
         Ok(OpenDirectory::within(here, self.at.path))
+    }
+
+    fn writer(&self) -> DraftWriter {
+        let (path, within) = (self.at.path.to_owned(), self.at.within.map(Path::to_owned));
+        let (user, mkdir) = (self.user.clone(), self.mkdir);
+        Box::new(move |draft| {
+            let at = ConfinedPath { path: &path, within: within.as_deref() };
+            draft.write(&KeyFile { at, user: &user, mkdir })
+        })
     }
 
     fn new_file(&self) -> NewFile {

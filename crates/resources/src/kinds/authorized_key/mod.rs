@@ -284,6 +284,12 @@ impl Resource for AuthorizedKey {
         Some(Relations { provides, needs, absent: line.is_none(), ..Relations::default() })
     }
 
+    /// A revoked key may be in two files.
+    fn edit_group(&self) -> Option<String> {
+        let KeyEntry { user, file, .. } = &self.wanted.entry;
+        self.wanted.line.as_ref().map(|_| format!("the keys of {user} in {file:?}"))
+    }
+
     /// A missing mount must not delay the end of an access.
     fn writes_at(&self) -> Option<PathBuf> {
         self.wanted.line.as_ref().map(|_| self.wanted.likely_path())

@@ -13,7 +13,7 @@ use super::{KIND, KeyEntry, Wanted, look_up, read_line};
 use crate::kind::fields::{Reader, text};
 use crate::kind::{Context, Name};
 use crate::kinds::account::access::{Loss, closes_last_way};
-use crate::kinds::edit;
+use crate::kinds::{edit, lines};
 use crate::ledger::{
     self, Claim, Effect, Entry, Fate, Hold, Job, PUT_BACK, Part, Passage, Profile, REMOVE, Undo,
     UndoHarm,
@@ -42,9 +42,27 @@ fn keys(entry: &KeyEntry, user: &User, loss: Option<Loss<'_>>) -> Vec<(String, S
     found
 }
 
-fn line_of(entry: &KeyEntry, user: &User) -> Option<String> {
-    let mut all = keys(entry, user, None).into_iter();
-    all.find(|(key, _)| *key == entry.fingerprint).map(|(_, line)| line)
+/// The present line of a key. The `wanted` line speeds up the search. A `draft` stands for the
+/// first file.
+fn line_of(
+    entry: &KeyEntry,
+    user: &User,
+    wanted: Option<&str>,
+    mut draft: Option<Vec<u8>>,
+) -> Option<String> {
+    let finder = key::finder(wanted);
+    for path in entry.files(Some(user)) {
+        let file = KeyFile { at: (&path).into(), user, mkdir: false };
+        let content = draft.take().unwrap_or_else(|| edit::content(&file));
+        for line in lines::of(&content).into_iter().filter(|line| finder.find(line).is_some()) {
+            if let Some(found) = KeyLine::parse(&String::from_utf8_lossy(line))
+                && key::fingerprint(found.key) == entry.fingerprint
+            {
+                return Some(found.text());
+            }
+        }
+    }
+    None
 }
 
 /// Whether a user has a key after a loss. A key with a fixed command gives no shell. The file of
@@ -95,7 +113,12 @@ impl Wanted {
         let key = self.entry.clone();
         let Claim { object, aspect } = claim(&key.user, key.file.as_deref(), &key.fingerprint);
         let mut notes = recorder.notes(&object);
-        notes.first(KIND.name, &aspect, Before { line: line_of(&key, user), key });
+        if notes.get(&aspect).is_some() {
+            return Ok(());
+        }
+        let draft = cx.edits.as_ref().and_then(|group| group.content());
+        let line = line_of(&key, user, self.line.as_deref(), draft);
+        notes.first(KIND.name, &aspect, Before { line, key });
         notes.save()
     }
 }
@@ -168,7 +191,7 @@ fn undo(job: &Job) -> Result<Effect, String> {
         let outcome = Wanted { entry: key, line, mkdir: true }.converge_for(user, cx)?;
         return Ok(job.effect(outcome, PUT_BACK)?.with_harm(Some(UndoHarm::RestoresAccess)));
     }
-    let now = user.as_ref().and_then(|user| line_of(&key, user));
+    let now = user.as_ref().and_then(|user| line_of(&key, user, None, None));
     if now.is_some() && job.locks_out(Loss::Key(&key))? {
         return Ok(Effect::Held);
     }

@@ -27,11 +27,11 @@ use super::undo::{Intent, record_parents};
 use crate::kind::refreshes::await_records;
 use crate::kind::replaced::OldFile;
 use crate::kind::{Context, OpenDirectories, Outcome, Preview};
-use crate::kinds::edit;
 use crate::machine::atomic_write::unlinked;
 use crate::machine::confine::ConfinedPath;
 use crate::machine::directory::{OpenDirectory, missing};
 use crate::machine::obstacle::remedy;
+use crate::machine::path_lock;
 use quorate_base::disk::Survives;
 
 /// The maximum number of attempts. A run tries again if another program changes the path in the
@@ -69,9 +69,8 @@ pub(super) fn run(path: &Path, wanted: &Wanted, cx: &Context) -> Result<Outcome,
         recorder: cx.recorder.as_deref(),
         validation: cx.validation.as_deref(),
     };
-    // A `line` or a `setting` replaces its file with a copy, which would still have the old rights.
-    if cx.apply && !wanted.has_content() && !wanted.directory {
-        return edit::alone(path, || converge(path, wanted, &job));
+    if cx.apply && !wanted.directory {
+        return path_lock::alone(path, || converge(path, wanted, &job));
     }
     converge(path, wanted, &job)
 }
@@ -231,6 +230,14 @@ fn implied_mode(
     is_private: bool,
     job: &Job<'_>,
 ) -> Option<u32> {
+    // A copy that is created again stays as private as it was.
+    let copied = match (copied, observed) {
+        (Some(mode), Observed::Missing | Observed::Orphan) => {
+            let kept = privacy::kept_mode(path, job.recorder);
+            Some(kept.map_or(mode, |kept| privacy::without_new_readers(mode, kept)))
+        }
+        _ => copied,
+    };
     if wanted.directory || matches!(wanted.body, Body::Link(_)) {
         return copied;
     }

@@ -72,11 +72,10 @@ pub(crate) fn undo_opens(entry: &Entry, is_private: impl Fn() -> bool) -> bool {
     values.is_some_and(|(now, before)| opens(part, now, before, is_private))
 }
 
-/// Whether a finished undo has taken a private mode away. A rollback may lead to a deploy that has
-/// kept the mode without declaring it, and then only this entry knows it.
-pub(super) fn has_lost_private_mode(entry: &Entry) -> bool {
-    let has_gone = entry.before.is_null() || entry.fate == Fate::Done { changed: true };
-    has_gone && private_mode(entry).is_some()
+/// Whether an undo takes a private mode away, alone or with its path. A rollback may lead to a
+/// deploy that has kept the mode without declaring it, and then only this entry knows it.
+pub(super) fn loses_private_mode(entry: &Entry) -> bool {
+    private_mode(entry).is_some() && undo_opens(entry, || true)
 }
 
 /// The private mode that the agent keeps for a path, even if no resource declares it any more.

@@ -28,7 +28,9 @@ pub(super) fn write(
     sources: Option<Vec<PathBuf>>,
     mover: &MoveAnnouncer,
 ) -> io::Result<Staged> {
+    let old = if sources.is_some() { place.look()? } else { None };
+    let old = old.map(|old| [old.attributes.mode, old.attributes.uid, old.attributes.gid]);
     let (temporary, _) = place.draft(filling, rights, sources.is_none())?;
     let mover = if is_ours_alone(rights) { mover.clone() } else { MoveAnnouncer::default() };
-    Ok(Staged::new(at, temporary.leave(), sources, mover))
+    Ok(Staged::new(at, temporary.leave(), sources, old, mover))
 }

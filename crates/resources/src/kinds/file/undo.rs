@@ -22,7 +22,6 @@ use super::tree_rights::undo::{self as tree, Attribute};
 use crate::kind::fields::{flag, text};
 use crate::kind::{ARCHIVE, Recorder, VALIDATE};
 use crate::kinds::account::{access, rules};
-use crate::kinds::edit;
 use crate::kinds::pkg::keys::is_source_list;
 use crate::kinds::pkg::repository;
 use crate::ledger::{
@@ -31,6 +30,7 @@ use crate::ledger::{
 };
 use crate::machine::atomic_write::{explain, reason};
 use crate::machine::directory::{OpenDirectory, missing};
+use crate::machine::path_lock;
 use crate::machine::small_file;
 use quorate_base::disk::RECORDS;
 use quorate_base::ident::ResourceId;
@@ -296,7 +296,7 @@ impl Undo for Files {
     }
 
     fn outlasts_resource(&self, entry: &Entry) -> bool {
-        privacy::has_lost_private_mode(entry)
+        privacy::loses_private_mode(entry)
     }
 
     fn may_restore(&self, id: &ResourceId, fields: &Fields, _: Passage) -> Option<UndoHarm> {
@@ -320,7 +320,7 @@ fn undo_part(job: &Job) -> Result<Effect, String> {
         Part::Field(_) => tree::put_back,
         _ => undo_attribute,
     };
-    edit::alone(path, || undo(path, job)).or_else(|error| match error.kind() {
+    path_lock::alone(path, || undo(path, job)).or_else(|error| match error.kind() {
         _ if missing(&error) => Ok(Effect::kept("its directory is gone")),
         io::ErrorKind::DirectoryNotEmpty => Ok(Effect::kept("not empty")),
         io::ErrorKind::ResourceBusy => Ok(Effect::kept("it is a mount point")),

@@ -178,6 +178,10 @@ impl Resource for Line {
         super::pkg::keys::relations_of_edit(self.adds_to()?, || self.wanted.lines.join("\n"))
     }
 
+    fn edit_group(&self) -> Option<String> {
+        Some(self.path.to_string_lossy().into_owned())
+    }
+
     fn adds_to(&self) -> Option<&Path> {
         self.wanted.present.then_some(&*self.path)
     }

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 
-use self::ini::{DIALECTS, Dialect, Surroundings};
+use self::ini::{DIALECTS, Dialect, ParseCache, Surroundings, Symptoms};
 use crate::machine::atomic_write::blocking;
 
 use super::edit::{self, Edit, Plan};
@@ -230,12 +230,15 @@ pub(super) struct Setting {
     dialect: Option<&'static Dialect>,
     /// Whether the value is private.
     is_private: bool,
+    /// Each run has its own, or that of its group.
+    parses: Arc<ParseCache>,
 }
 
 impl Setting {
     /// A setting that must be absent.
     fn at(path: &Path, address: Address, dialect: Option<&'static Dialect>) -> Setting {
-        Setting { path: path.to_owned(), address, dialect, value: None, is_private: false }
+        let (path, parses) = (path.to_owned(), Arc::default());
+        Setting { path, address, dialect, value: None, is_private: false, parses }
     }
 
     /// The setting that [`ini::plan_plain`] edits.
@@ -252,14 +255,17 @@ impl Setting {
         let Address::Ini { section, key } = &self.address else { return None };
         let path = &self.path;
         let section = section.as_deref();
-        let dialect = self.dialect.unwrap_or_else(|| Dialect::of(path, body, (section, key)));
-        Some(ini::Wanted { path, dialect, section, key, value: self.value.as_deref() })
+        let parses = &*self.parses;
+        let guess = || Dialect::of(path, parses.symptoms(body), (section, key));
+        let dialect = self.dialect.unwrap_or_else(guess);
+        Some(ini::Wanted { path, dialect, section, key, value: self.value.as_deref(), parses })
     }
 
     /// The patterns of the files that can overrule the setting. This runs on the agent's loop, so
     /// it reads only the files whose path or `format` names a dialect with includes.
     fn neighbours(&self) -> Vec<PathBuf> {
-        let dialect = self.dialect.unwrap_or_else(|| Dialect::of(&self.path, b"", (None, "")));
+        let by_path = || Dialect::of(&self.path, Symptoms::default(), (None, ""));
+        let dialect = self.dialect.unwrap_or_else(by_path);
         ini::neighbours(&self.path, crate::machine::small_file::read, dialect)
     }
 
@@ -341,6 +347,10 @@ impl Resource for Setting {
         super::pkg::keys::relations_of_edit(&self.path, || format!("{key}={value}"))
     }
 
+    fn edit_group(&self) -> Option<String> {
+        Some(self.path.to_string_lossy().into_owned())
+    }
+
     fn adds_to(&self) -> Option<&Path> {
         self.value.as_ref().map(|_| &*self.path)
     }
@@ -350,7 +360,8 @@ impl Resource for Setting {
     }
 
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
-        let setting = self.clone();
+        let parses = cx.edits.as_ref().map(|group| group.parses.clone()).unwrap_or_default();
+        let setting = Setting { parses, ..self.clone() };
         let cx = cx.clone();
         blocking(move || {
             let around = disk::Disk { cx: &cx, own: &setting.path };

@@ -17,8 +17,7 @@ fn apply(format: Format, old: &str, path: &str, value: Option<&str>) -> Result<S
     let fields = [("section".to_owned(), Value::Str(section.to_owned()))].into_iter().collect();
     let address = read_address(&mut Reader::new(&fields), &ResourceId::new("setting", key), format);
     let value = value.map(str::to_owned);
-    let setting =
-        Setting { path: PathBuf::new(), address, value, dialect: None, is_private: false };
+    let setting = Setting { value, ..Setting::at(&PathBuf::new(), address, None) };
     let Some(edit) = setting.plan(old.as_bytes(), &())? else { return Ok(old.to_owned()) };
     assert_eq!(setting.plan(&edit.content, &()), Ok(None), "second run on {old:?}");
     Ok(String::from_utf8(edit.content).unwrap())

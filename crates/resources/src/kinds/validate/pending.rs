@@ -12,13 +12,13 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use crate::kind::{COPY_BYTES_MAX, Replaced};
-use crate::kinds::edit;
 use crate::kinds::file::entry::DirEntry;
 use crate::kinds::file::snapshot::Snapshot;
 use crate::ledger::{Bytes, digest};
 use crate::machine::atomic_write::reason;
 use crate::machine::confine::ConfinedPath;
 use crate::machine::directory::{OpenDirectory, missing};
+use crate::machine::path_lock;
 use quorate_base::disk::Places;
 use quorate_base::ident::counted;
 use quorate_base::state_file;
@@ -120,7 +120,7 @@ fn put_back_if(
     let mut foreign = Vec::new();
     for change in changes(state_dir) {
         let at = ConfinedPath { path: &change.path, within: change.within.as_deref() };
-        let restored = edit::alone(at.path, || -> io::Result<()> {
+        let restored = path_lock::alone(at.path, || -> io::Result<()> {
             let (now, content) = Snapshot::of(at)?;
             if now != change.before && is_ours(&change, &now) {
                 change.before.restore(at, &change.content.0, None)?;

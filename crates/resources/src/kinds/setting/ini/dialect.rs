@@ -1,5 +1,6 @@
 //! The table of dialects, and the choice of one for a file.
 
+use std::collections::HashSet;
 use std::path::Path;
 
 use super::document::{Separator, style_of};
@@ -32,8 +33,8 @@ pub(crate) struct Dialect {
     /// Whether nothing speaks for this dialect, except that no other one fits.
     pub(super) is_guess: bool,
     paths: Patterns,
-    /// Keys and headers that only files of this program have.
-    marks: Patterns,
+    /// Keys and headers that only files of this program have, in lower case.
+    marks: &'static [&'static str],
 }
 
 /// Where a comment can start after a value.
@@ -118,7 +119,7 @@ pub(crate) const GENERAL: Dialect = Dialect {
     main_file: "@",
     is_guess: false,
     paths: Patterns(""),
-    marks: Patterns(""),
+    marks: &[],
 };
 
 /// What most of the known dialects share.
@@ -142,12 +143,14 @@ const SHELL: Dialect = Dialect {
         "*/etc/default/* */etc/sysconfig/* */etc/conf.d/* */envvars *.sh */.profile *bashrc \
          */etc/profile */etc/os-release",
     ),
-    marks: Patterns("export #!/bin/sh #!/bin/bash"),
+    marks: &["export", "#!/bin/sh", "#!/bin/bash"],
     ..USUAL
 };
 
+const DIALECT_COUNT: usize = 10;
+
 /// The first dialect that fits a file is chosen.
-pub(crate) static DIALECTS: [Dialect; 10] = [
+pub(crate) static DIALECTS: [Dialect; DIALECT_COUNT] = [
     Dialect {
         name: "sshd",
         separator: Some(Separator::Space),
@@ -162,7 +165,7 @@ pub(crate) static DIALECTS: [Dialect; 10] = [
         ),
         includes: &[("include", "")],
         paths: Patterns("*/sshd_config* */ssh_config* */.ssh/config"),
-        marks: Patterns("permitrootlogin passwordauthentication usepam"),
+        marks: &["permitrootlogin", "passwordauthentication", "usepam"],
         ..USUAL
     },
     SHELL,
@@ -183,7 +186,7 @@ pub(crate) static DIALECTS: [Dialect; 10] = [
             "*/systemd/*.conf */systemd/network/* *.service *.socket *.timer *.mount *.slice \
              *.service.d/*.conf",
         ),
-        marks: Patterns("execstart wantedby"),
+        marks: &["execstart", "wantedby"],
         ..USUAL
     },
     Dialect {
@@ -198,7 +201,7 @@ pub(crate) static DIALECTS: [Dialect; 10] = [
         paths: Patterns(
             "*/postgresql.conf */postgresql.*.conf */postgresql/*conf.d/* */pgsql/*conf.d/*",
         ),
-        marks: Patterns("shared_buffers log_line_prefix max_wal_size"),
+        marks: &["shared_buffers", "log_line_prefix", "max_wal_size"],
         ..USUAL
     },
     Dialect {
@@ -218,7 +221,7 @@ pub(crate) static DIALECTS: [Dialect; 10] = [
         includes: &[("!include", ""), ("!includedir", "/*.cnf")],
         main_file: "my.cnf",
         paths: Patterns("*/my.cnf */.my.cnf */mysql/*.cnf */my.cnf.d/* */mariadb*.cnf"),
-        marks: Patterns("[mysqld] [mariadb] [mariadbd] [mysqldump] [client-server]"),
+        marks: &["[mysqld]", "[mariadb]", "[mariadbd]", "[mysqldump]", "[client-server]"],
         ..USUAL
     },
     Dialect {
@@ -232,7 +235,7 @@ pub(crate) static DIALECTS: [Dialect; 10] = [
         includes: &[("include", "")],
         main_file: "redis.conf",
         paths: Patterns("*/redis/*.conf */redis.conf */valkey/*.conf */valkey.conf"),
-        marks: Patterns("appendonly dbfilename requirepass"),
+        marks: &["appendonly", "dbfilename", "requirepass"],
         ..USUAL
     },
     Dialect {
@@ -247,7 +250,7 @@ pub(crate) static DIALECTS: [Dialect; 10] = [
         paths: Patterns(
             "*/php.ini */.user.ini */etc/php*.ini */php-fpm.conf */php-fpm.d/* */php*/pool.d/*",
         ),
-        marks: Patterns("upload_max_filesize pm.max_children"),
+        marks: &["upload_max_filesize", "pm.max_children"],
         ..USUAL
     },
     Dialect {
@@ -255,7 +258,7 @@ pub(crate) static DIALECTS: [Dialect; 10] = [
         quoting: Quoting::Postfix,
         continuation: Continuation::Indentation,
         paths: Patterns("*/main.cf"),
-        marks: Patterns("smtpd_banner mydestination"),
+        marks: &["smtpd_banner", "mydestination"],
         ..USUAL
     },
     Dialect {
@@ -270,53 +273,81 @@ pub(crate) static DIALECTS: [Dialect; 10] = [
     GENERAL,
 ];
 
-impl Dialect {
-    /// Chooses by the path, and then by the content. The wanted key and section count as content,
-    /// so that the edit does not change the choice.
-    pub(crate) fn of(
-        path: &Path,
-        content: &[u8],
-        (section, key): (Option<&str>, &str),
-    ) -> &'static Dialect {
+/// What the content of a file says about its dialect.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Symptoms {
+    /// `None` if the file has only comments.
+    style: Option<Separator>,
+    has_headers: bool,
+    has_variables: bool,
+    has_only_quoted_variables: bool,
+    has_spaced_equals: bool,
+    /// For each of [`DIALECTS`], whether the file has one of its marks.
+    marks: [bool; DIALECT_COUNT],
+}
+
+impl Symptoms {
+    pub(super) fn of(content: &[u8]) -> Symptoms {
         let text = String::from_utf8_lossy(content);
         let lines = text.lines().map(str::trim).filter(|line| {
             line.starts_with("#!") || !(line.is_empty() || line.starts_with(['#', ';']))
         });
         let lines: Vec<&str> = lines.collect();
         let is_header = |line: &&str| line.starts_with('[') && line.ends_with(']');
-        let has_headers = lines.iter().filter(|line| !line.starts_with("[ ")).any(is_header);
         let variables = lines.iter().filter(|line| assignment(line.as_bytes()).is_some()).count();
-        let style = (!lines.is_empty()).then(|| style_of(content));
-        let is_possible = |dialect: &&Dialect| match dialect.sections {
-            Sections::Never | Sections::Blocks if has_headers => false,
+        let has_quotes = lines.iter().any(|line| line.contains("=\"") || line.contains("='"));
+        let words = lines.iter().filter_map(|line| line.split([' ', '\t', '=']).next());
+        let words = HashSet::<_>::from_iter(words.map(str::to_ascii_lowercase));
+        let is_marked = |dialect: &Dialect| dialect.marks.iter().any(|mark| words.contains(*mark));
+        Symptoms {
+            style: (!lines.is_empty()).then(|| style_of(content)),
+            has_headers: lines.iter().filter(|line| !line.starts_with("[ ")).any(is_header),
+            has_variables: variables > 0,
+            has_only_quoted_variables: variables == lines.len() && has_quotes,
+            has_spaced_equals: text.contains(" = "),
+            marks: DIALECTS.each_ref().map(is_marked),
+        }
+    }
+}
+
+impl Dialect {
+    /// Chooses by the path, and then by the content. The wanted key and section count as content,
+    /// so that the edit does not change the choice.
+    pub(crate) fn of(
+        path: &Path,
+        file: Symptoms,
+        (section, key): (Option<&str>, &str),
+    ) -> &'static Dialect {
+        static GUESS: Dialect = Dialect { is_guess: true, ..GENERAL };
+        let path = path.to_string_lossy();
+        let is_possible = |dialect: &Dialect| match dialect.sections {
+            Sections::Never | Sections::Blocks if file.has_headers => false,
             _ if dialect.quoting == Quoting::Shell => {
+                let is_spaced = file.style == Some(Separator::Equals) && file.has_spaced_equals;
                 assignment(format!("{key}=").as_bytes()).is_some()
-                    && (variables > 0 || style != Some(Separator::Equals) || !text.contains(" = "))
+                    && (file.has_variables || !is_spaced)
             }
             _ => true,
         };
-        let possible = || DIALECTS.iter().filter(is_possible);
+        let possible = || DIALECTS.iter().zip(file.marks).filter(|(it, _)| is_possible(it));
+
         let header = format!("[{}]", section.unwrap_or_default());
-        let words = lines.iter().filter_map(|line| line.split([' ', '\t', '=']).next());
-        let words = words.chain([key, &header]);
-        let has_mark = |dialect: &&Dialect| match dialect.quoting {
-            Quoting::Shell => {
+        let is_wanted = |mark: &&str| [key, &header].iter().any(|it| it.eq_ignore_ascii_case(mark));
+        let fits_content = |&(dialect, is_marked): &(&Dialect, bool)| {
+            let is_marked = is_marked || dialect.marks.iter().any(is_wanted);
+            if dialect.quoting == Quoting::Shell {
                 // Docker and PAM read `NAME=value` too, but know no escapes.
-                let has_quotes = lines.iter().any(|it| it.contains("=\"") || it.contains("='"))
-                    && !Patterns("*/environment *.env").has(&path.to_string_lossy());
-                (variables > 0 && words.clone().any(|word| dialect.marks.has(word)))
-                    || (variables == lines.len() && has_quotes && !key.contains(char::is_lowercase))
+                let looks_like_shell = file.has_only_quoted_variables
+                    && !key.contains(char::is_lowercase)
+                    && !Patterns("*/environment *.env").has(&path);
+                return (file.has_variables && is_marked) || looks_like_shell;
             }
-            _ => {
-                (style.is_none() || style == dialect.separator)
-                    && (section.is_none() || dialect.sections != Sections::Never)
-                    && words.clone().any(|word| dialect.marks.has(word))
-            }
+            (file.style.is_none() || file.style == dialect.separator)
+                && (section.is_none() || dialect.sections != Sections::Never)
+                && is_marked
         };
-        let by_path = possible().find(|dialect| dialect.paths.has(&path.to_string_lossy()));
-        by_path
-            .or_else(|| possible().find(has_mark))
-            .unwrap_or(&Dialect { is_guess: true, ..GENERAL })
+        let by_path = possible().find(|(dialect, _)| dialect.paths.has(&path));
+        by_path.or_else(|| possible().find(fits_content)).map_or(&GUESS, |(dialect, _)| dialect)
     }
 
     pub(super) fn is_general(&self) -> bool {

@@ -207,12 +207,16 @@ pub(super) struct Line<'a> {
 
 impl Line<'_> {
     pub(super) fn is_in(&self, section: Option<&str>) -> bool {
-        fn words(text: &[u8]) -> impl Iterator<Item = Vec<u8>> {
-            let words = text.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
-            words.map(<[u8]>::to_ascii_lowercase)
+        fn words(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+            text.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty())
         }
         match (self.section, section) {
-            (Some(ours), Some(wanted)) => words(ours).eq(words(wanted.as_bytes())),
+            (Some(ours), Some(wanted)) => {
+                let mut others = words(wanted.as_bytes());
+                words(ours)
+                    .all(|word| others.next().is_some_and(|it| it.eq_ignore_ascii_case(word)))
+                    && others.next().is_none()
+            }
             (ours, wanted) => ours.is_none() && wanted.is_none(),
         }
     }

@@ -85,7 +85,8 @@ impl Search<'_> {
         let is_main = self.seen.is_empty();
         self.seen.push(path.to_owned());
         let other = (path != self.wanted.path).then(|| self.around.read(path));
-        let file = Document::parse(other.as_deref().unwrap_or(self.own), dialect);
+        let parsed = self.wanted.parses.document(other.as_deref().unwrap_or(self.own), dialect);
+        let file = parsed.borrow_dependent();
         for (line, entry) in settings(&file.lines) {
             if entry.has_key(key, dialect) && self.applies(line) {
                 let has_value = self.wanted.is_value_of((line, entry));
@@ -103,7 +104,7 @@ impl Search<'_> {
             }
         }
         if is_main {
-            self.read_all(drop_ins(path, &file));
+            self.read_all(drop_ins(path, file));
         }
     }
 

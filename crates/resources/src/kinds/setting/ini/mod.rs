@@ -3,6 +3,7 @@
 //! Such files have no standard, so a [`Dialect`] says how the program reads them. New text takes
 //! the style of the lines that are already there.
 
+mod cache;
 mod dialect;
 mod document;
 mod foreign;
@@ -13,7 +14,8 @@ mod tests;
 
 use std::path::{Path, PathBuf};
 
-pub(super) use self::dialect::{DIALECTS, Dialect, GENERAL};
+pub(crate) use self::cache::ParseCache;
+pub(super) use self::dialect::{DIALECTS, Dialect, GENERAL, Symptoms};
 use self::dialect::{Patterns, Sections, Winner, assignment};
 use self::document::{
     Document, Entry, Found, Line, Separator, blanks, disabled, is_comment, is_plain, settings,
@@ -55,11 +57,12 @@ impl Surroundings for () {}
 #[derive(Clone, Copy)]
 pub(crate) struct Wanted<'a> {
     pub(crate) path: &'a Path,
-    pub(crate) dialect: &'a Dialect,
+    pub(crate) dialect: &'static Dialect,
     pub(crate) section: Option<&'a str>,
     pub(crate) key: &'a str,
     /// `None` if the setting must be absent.
     pub(crate) value: Option<&'a str>,
+    pub(crate) parses: &'a ParseCache,
 }
 
 impl Wanted<'_> {
@@ -98,25 +101,29 @@ impl Wanted<'_> {
 
 /// Like [`plan`], for a file of the general dialect without sections.
 pub(crate) fn plan_plain(old: &[u8], key: &str, value: Option<&str>) -> Plan {
-    plan(old, Wanted { path: Path::new(""), dialect: &GENERAL, section: None, key, value }, &())
+    let (path, parses) = (Path::new(""), &ParseCache::default());
+    plan(old, Wanted { path, dialect: &GENERAL, section: None, key, value, parses }, &())
 }
 
 /// Sets or removes the setting, and makes sure that no other line overrules it.
 pub(crate) fn plan(old: &[u8], wanted: Wanted<'_>, around: &dyn Surroundings) -> Plan {
-    let edit = Editor::new(old, wanted, around).edit()?;
+    let parsed = wanted.parses.document(old, wanted.dialect);
+    let edit = Editor::new(parsed.borrow_dependent(), wanted, around).edit()?;
     // Elsewhere, a line is often removed so that another file can decide.
     if wanted.value.is_none() && wanted.dialect.quoting != Quoting::Ssh {
         return Ok(edit);
     }
-    let new = Editor::new(edit.as_ref().map_or(old, |edit| &edit.content), wanted, around);
+    let content = edit.as_ref().map_or(old, |edit| &edit.content);
+    let parsed = wanted.parses.document(content, wanted.dialect);
+    let new = Editor::new(parsed.borrow_dependent(), wanted, around);
     let wanted = new.wanted;
     let key = wanted.key;
+    let counting = new.counting();
     // Otherwise each run would edit the file again.
-    if wanted.value.is_some() && !new.counting().into_iter().any(|found| wanted.is_value_of(found))
-    {
+    if wanted.value.is_some() && !counting.iter().any(|found| wanted.is_value_of(*found)) {
         return Err(format!("`{key}` does not fit the syntax of this file; use a `line` resource"));
     }
-    new.counting().into_iter().try_for_each(|found| new.file.check_single_line(found))?;
+    counting.into_iter().try_for_each(|found| new.file.check_single_line(found))?;
     let Some(rival) = includes::rival(&wanted, new.file.bytes, around) else { return Ok(edit) };
     // If the graph manages the other file too, the user may want that file to win.
     if let Some(content) = new.past_includes().filter(|_| !around.is_managed(&rival.path))
@@ -131,7 +138,8 @@ pub(crate) fn plan(old: &[u8], wanted: Wanted<'_>, around: &dyn Surroundings) ->
 
 /// The place of the value that counts, together with its separator.
 pub(super) fn value_range(text: &[u8], wanted: Wanted<'_>) -> Option<std::ops::Range<usize>> {
-    let editor = Editor::new(text, wanted, &());
+    let parsed = wanted.parses.document(text, wanted.dialect);
+    let editor = Editor::new(parsed.borrow_dependent(), wanted, &());
     let (line, entry) = *editor.counting().first()?;
     let value = entry.value_range();
     Some(line.range.start + value.start - entry.gap.len()..line.range.start + value.end)
@@ -139,7 +147,7 @@ pub(super) fn value_range(text: &[u8], wanted: Wanted<'_>) -> Option<std::ops::R
 
 /// Edits one file.
 struct Editor<'a> {
-    file: Document<'a>,
+    file: &'a Document<'a>,
     wanted: Wanted<'a>,
     /// Whether the user has written `export` before the key.
     is_exported: bool,
@@ -147,16 +155,11 @@ struct Editor<'a> {
 }
 
 impl<'a> Editor<'a> {
-    fn new(text: &'a [u8], wanted: Wanted<'a>, around: &'a dyn Surroundings) -> Self {
+    fn new(file: &'a Document<'a>, wanted: Wanted<'a>, around: &'a dyn Surroundings) -> Self {
         let exported = wanted.key.strip_prefix("export ");
         let exported = exported.filter(|_| wanted.dialect.quoting == Quoting::Shell);
         let wanted = Wanted { key: exported.unwrap_or(wanted.key), ..wanted };
-        Editor {
-            file: Document::parse(text, wanted.dialect),
-            wanted,
-            is_exported: exported.is_some(),
-            around,
-        }
+        Editor { file, wanted, is_exported: exported.is_some(), around }
     }
 
     /// The lines of the wanted section.
@@ -297,7 +300,7 @@ impl<'a> Editor<'a> {
 
     fn add(&self, value: &str) -> Result<Edit, String> {
         let Wanted { dialect, section, key, .. } = self.wanted;
-        let file = &self.file;
+        let file = self.file;
         let lines = self.lines();
         let model = lines.iter().filter(|line| line.is_remark()).find_map(|line| {
             let entry = disabled(line.text, dialect, file.style);
@@ -353,7 +356,7 @@ impl<'a> Editor<'a> {
     }
 
     fn add_section(&self, name: &str, line: &[u8]) -> Edit {
-        let Document { bytes, dialect, style, .. } = self.file;
+        let Document { bytes, dialect, style, .. } = *self.file;
         if !starts_block(name.as_bytes(), dialect, style) {
             return append_section(bytes, format!("[{name}]").as_bytes(), line);
         }

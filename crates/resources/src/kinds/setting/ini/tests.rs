@@ -152,7 +152,8 @@ proptest! {
         for dialect in DIALECTS.iter().filter(|dialect| !dialect.is_general()) {
             let section = section.as_deref();
             let value = value.as_deref();
-            let wanted = Wanted { path: "/f".as_ref(), dialect, section, key: "a", value };
+            let parses = &Default::default();
+            let wanted = Wanted { path: "/f".as_ref(), dialect, section, key: "a", value, parses };
             if let Ok(Some(edit)) = plan(old.as_bytes(), wanted, &()) {
                 let again = plan(&edit.content, wanted, &()).ok().flatten();
                 prop_assert_eq!(again, None, "{}", dialect.name);

@@ -4,15 +4,17 @@
 //! rule confines it. Just before an edit replaces the file, it reads the file again. If another
 //! program has changed the file in the meantime, the edit starts over.
 
+mod group;
+
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::fs::{File, Metadata, Permissions};
 use std::io::{self, Read, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
 
+pub(super) use self::group::DraftWriter;
+pub use self::group::EditGroup;
 use super::account::rules;
 use super::file::{Mode, privacy};
 use super::lines;
@@ -21,7 +23,7 @@ use crate::ledger::{Effect, Job, Notes, Part, Reverted, Swapped, digest};
 use crate::machine::atomic_write::{NewFile, explain, open_in, reason, replace_in, unlinked};
 use crate::machine::confine::ConfinedPath;
 use crate::machine::directory::{LINKS_MAX, OpenDirectory, led_to, link_at, missing};
-use crate::machine::line_end;
+use crate::machine::{line_end, path_lock};
 use quorate_base::disk::CHANGES;
 
 /// The maximum file size, in bytes. Two copies of the content are held in memory.
@@ -63,6 +65,9 @@ pub(super) trait Location {
     fn check(&self, _found: &Metadata) -> Result<(), String> {
         Ok(())
     }
+
+    /// Writes to this place after the run has ended.
+    fn writer(&self) -> DraftWriter;
 }
 
 impl Location for ConfinedPath<'_> {
@@ -72,6 +77,11 @@ impl Location for ConfinedPath<'_> {
 
     fn open_directory(&self, _writing: bool) -> io::Result<OpenDirectory<'_>> {
         OpenDirectory::to(*self)
+    }
+
+    fn writer(&self) -> DraftWriter {
+        let (path, within) = (self.path.to_owned(), self.within.map(Path::to_owned));
+        Box::new(move |draft| draft.write(&ConfinedPath { path: &path, within: within.as_deref() }))
     }
 }
 
@@ -91,10 +101,19 @@ pub(super) fn announced(
     cx: &Context,
     plan: impl Fn(&[u8]) -> Plan,
 ) -> Result<Outcome, String> {
-    let announce = |_: Option<&[u8]>, new: Option<&[u8]>| {
-        if cx.apply && new.is_some() { cx.before_change() } else { Ok(()) }
+    let save = |_: Option<&[u8]>, new: Option<&[u8]>| {
+        if cx.apply && new.is_some() { announce(cx) } else { Ok(()) }
     };
-    change(at, at.new_file(), cx.apply, &plan, &announce, None)
+    change_in_run(at, at.new_file(), cx, &plan, &save)
+}
+
+/// Like [`Context::before_change`]. A group waits for the records only once, before its write.
+fn announce(cx: &Context) -> Result<(), String> {
+    if cx.edits.is_none() {
+        return cx.before_change();
+    }
+    cx.in_graph.announce_change();
+    Ok(())
 }
 
 /// The content of a file, or nothing if it cannot be read. This does not wait for other edits.
@@ -144,7 +163,8 @@ pub(super) fn content_part(
     let save = |old: Option<&[u8]>, new: Option<&[u8]>| {
         if new.is_some()
             && !may_be_open
-            && let Some(Snapshot { file, found, .. }) = read(&at)?
+            && let Some(file) = open_in(at.open_directory(false), at.path)?
+            && let found = file.metadata().map_err(|error| explain(path, &error))?
             && !privacy::is_private(found.mode())
         {
             let mode = found.mode() & final_mode(found.mode());
@@ -162,7 +182,7 @@ pub(super) fn content_part(
         overwritten.replace(lost.map(|(old, _)| old.to_vec()));
 
         let can_exist =
-            || old.is_some() || (new.is_some() && path.parent().is_some_and(Path::exists));
+            || (old.is_some() || new.is_some()) && path.parent().is_some_and(Path::exists);
         if let Some((recorder, object)) = cx
             .recorder
             .as_ref()
@@ -184,7 +204,7 @@ pub(super) fn content_part(
             notes.save()?;
         }
         if cx.apply && new.is_some() {
-            cx.before_change()?;
+            announce(cx)?;
         }
         if let Some((previews, new)) = cx.outbox.previews().zip(new) {
             previews.add(Preview::of(at.path, new));
@@ -198,7 +218,7 @@ pub(super) fn content_part(
     } else if let Some(mode) = privacy::kept_mode(path, cx.recorder.as_deref()) {
         new_file.mode = mode;
     }
-    let outcome = change(&at, new_file, cx.apply, &plan, &save, cx.validation.as_deref())?;
+    let outcome = change_in_run(&at, new_file, cx, &plan, &save)?;
     if let Some(content) = overwritten.into_inner() {
         cx.outbox.replaced(Replaced::new(path.to_owned(), content));
     }
@@ -213,6 +233,10 @@ fn needs_copy(old: &[u8], new: &[u8], cx: &Context) -> bool {
         || !matches!(cx.in_graph.id().kind(), "line" | "setting")
         || old.len() as u64 > COPY_BYTES_MAX
     {
+        return false;
+    }
+
+    if old.ends_with(b"\n") && new.starts_with(old) {
         return false;
     }
 
@@ -275,11 +299,18 @@ pub(super) fn undo(
     Ok(effect.into_inner())
 }
 
-/// Does `work` while no resource edits the file.
-pub(crate) fn alone<T>(path: &Path, work: impl FnOnce() -> T) -> T {
-    let lock = lock_of(path);
-    let _editing = lock.lock().unwrap_or_else(PoisonError::into_inner);
-    work()
+/// Changes the file itself, or the draft of the run's group.
+fn change_in_run(
+    at: &impl Location,
+    new_file: NewFile,
+    cx: &Context,
+    plan: &dyn Fn(&[u8]) -> Plan,
+    save: &SaveHook<'_>,
+) -> Result<Outcome, String> {
+    match &cx.edits {
+        Some(group) => group.change(at, new_file, cx.apply, plan, save),
+        None => change(at, new_file, cx.apply, plan, save, cx.validation.as_deref()),
+    }
 }
 
 /// `save` gets the old and the new content before anything is written.
@@ -291,46 +322,72 @@ fn change(
     save: &SaveHook<'_>,
     validation: Option<&Validation>,
 ) -> Result<Outcome, String> {
-    let path = at.path();
-    let lock = lock_of(path);
-    let _editing = lock.lock().unwrap_or_else(PoisonError::into_inner);
-    for _ in 0..TRIES {
-        let old = read(at)?;
-        let planned = plan(old.as_ref().map_or(&[], |old| &old.bytes));
-        let planned = planned.map_err(|why| format!("cannot edit {}: {why}", path.display()))?;
-        save(old.as_ref().map(|old| &*old.bytes), planned.as_ref().map(|edit| &*edit.content))?;
-        let Some(Edit { content, step }) = planned else { return Ok(Outcome::Unchanged) };
-        let words =
-            step.to_owned() + unlinked(old.as_ref().is_some_and(|old| old.found.nlink() > 1));
-        if !apply {
-            return Ok(Outcome::WouldChange(words));
-        }
-        let mut raced = false;
-        // Another program may have changed the file since it was read. Read the file again as late
-        // as possible, after the slow sync of the new content to disk.
-        let unchanged = |name: &Path| {
-            validation.map_or(Ok(()), |validation| validation.judge(path, name))?;
-            raced = read(at).map_err(io::Error::other)? != old;
-            if raced { Err(io::Error::other("changed by others")) } else { Ok(()) }
-        };
-        let written = at.open_directory(true).and_then(|directory| {
-            let old = old.as_ref().map(|old| &old.file);
-            replace_in(&directory, old, new_file, |file| file.write_all(&content), unchanged)
-        });
-        match written {
-            Ok(()) => {
-                CHANGES.places().add_content(path.parent().unwrap_or(path));
+    path_lock::alone(at.path(), || {
+        for _ in 0..TRIES {
+            let old = read(at)?;
+            let planned = prepare(at, old.as_ref().map(|old| &*old.bytes), plan, save)?;
+            let Some(Edit { content, step }) = planned else { return Ok(Outcome::Unchanged) };
+            let words = step.to_owned() + unlinked(has_other_names(old.as_ref()));
+            if !apply {
+                return Ok(Outcome::WouldChange(words));
+            }
+            if replace(at, old.as_ref(), new_file, &content, validation)? {
                 return Ok(Outcome::Changed(words));
             }
-            Err(_) if raced => {}
-            Err(error) => return Err(explain(path, &error)),
         }
+        let path = at.path().display();
+        Err(format!(
+            "another program changed {path} {TRIES} times during this run; check which \
+             programs write to it"
+        ))
+    })
+}
+
+/// Plans an edit, and saves what must precede its write. `old` is `None` for a missing file.
+fn prepare(
+    at: &impl Location,
+    old: Option<&[u8]>,
+    plan: &dyn Fn(&[u8]) -> Plan,
+    save: &SaveHook<'_>,
+) -> Plan {
+    let planned = plan(old.unwrap_or_default());
+    let planned = planned.map_err(|why| format!("cannot edit {}: {why}", at.path().display()))?;
+    save(old, planned.as_ref().map(|edit| &*edit.content))?;
+    Ok(planned)
+}
+
+fn has_other_names(file: Option<&Snapshot>) -> bool {
+    file.is_some_and(|file| file.found.nlink() > 1)
+}
+
+/// Writes the file. Returns false instead if another program has changed it since `old`.
+fn replace(
+    at: &impl Location,
+    old: Option<&Snapshot>,
+    new_file: NewFile,
+    content: &[u8],
+    validation: Option<&Validation>,
+) -> Result<bool, String> {
+    let path = at.path();
+    let mut raced = false;
+    // Read the file again as late as possible, after the slow sync of the new content to disk.
+    let unchanged = |name: &Path| {
+        validation.map_or(Ok(()), |validation| validation.judge(path, name))?;
+        raced = read(at).map_err(io::Error::other)?.as_ref() != old;
+        if raced { Err(io::Error::other("changed by others")) } else { Ok(()) }
+    };
+    let written = at.open_directory(true).and_then(|directory| {
+        let old = old.map(|old| &old.file);
+        replace_in(&directory, old, new_file, |file| file.write_all(content), unchanged)
+    });
+    match written {
+        Ok(()) => {
+            CHANGES.places().add_content(path.parent().unwrap_or(path));
+            Ok(true)
+        }
+        Err(_) if raced => Ok(false),
+        Err(error) => Err(explain(path, &error)),
     }
-    let path = path.display();
-    Err(format!(
-        "another program changed {path} {TRIES} times during this run; check which \
-         programs write to it"
-    ))
 }
 
 /// An open file and its content. Two snapshots differ if the file was replaced, rewritten or given
@@ -371,17 +428,6 @@ fn read(at: &impl Location) -> Result<Option<Snapshot>, String> {
         return Err(format!("{path} is larger than {FILE_MAX} bytes; edit it with an `exec`"));
     }
     Ok(Some(Snapshot { file, found, bytes }))
-}
-
-/// Returns the lock that lets only one resource at a time edit this file. Without it, resources
-/// that run in parallel would overwrite each other's edits.
-fn lock_of(path: &Path) -> Arc<Mutex<()>> {
-    static LOCKS: Mutex<BTreeMap<PathBuf, Weak<Mutex<()>>>> = Mutex::new(BTreeMap::new());
-    let mut locks = LOCKS.lock().unwrap_or_else(PoisonError::into_inner);
-    locks.retain(|_, lock| lock.strong_count() > 0);
-    let lock = locks.get(path).and_then(Weak::upgrade).unwrap_or_default();
-    locks.insert(path.to_owned(), Arc::downgrade(&lock));
-    lock
 }
 
 #[cfg(test)]

@@ -1,0 +1,89 @@
+//! Runs the edits of one file that start together as one [`EditGroup`].
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::Arc;
+
+use tokio::task::JoinSet;
+
+use super::runs::{AsyncRun, RunEnd};
+use quorate_base::task;
+use quorate_resources::kind::EditGroup;
+
+/// The name of the file, and the directory to which a collect rule confines it.
+pub(super) type EditedFile = (String, Option<Arc<Path>>);
+
+/// An edit that has not begun.
+pub(super) struct WaitingEdit {
+    pub(super) run: AsyncRun,
+    /// Whether it reads or writes the file in other ways too, as `validate` does.
+    pub(super) is_guarded: bool,
+}
+
+#[derive(Default)]
+pub(super) struct EditGroups {
+    waiting: BTreeMap<EditedFile, Vec<WaitingEdit>>,
+    /// The files with a running group. A second group would lose its race with that one.
+    busy: BTreeSet<EditedFile>,
+    running: JoinSet<(EditedFile, Vec<RunEnd>)>,
+}
+
+impl EditGroups {
+    pub(super) fn add(&mut self, file: EditedFile, edit: WaitingEdit) {
+        self.waiting.entry(file).or_default().push(edit);
+    }
+
+    /// Starts the waiting edits, and waits for a group. Never returns without one.
+    pub(super) async fn finished(&mut self) -> Vec<RunEnd> {
+        for (file, edits) in self.waiting.extract_if(.., |file, _| self.busy.insert(file.clone())) {
+            self.running.spawn(async move { (file, run_in_order(edits).await) });
+        }
+        let Some(Ok((file, ended))) = self.running.join_next().await else {
+            return std::future::pending().await;
+        };
+        self.busy.remove(&file);
+        ended
+    }
+
+    pub(super) async fn kill(&mut self) {
+        std::mem::take(self).running.shutdown().await;
+    }
+}
+
+async fn run_in_order(edits: Vec<WaitingEdit>) -> Vec<RunEnd> {
+    let mut ended = Vec::with_capacity(edits.len());
+    let mut group = Vec::new();
+    for WaitingEdit { run, is_guarded } in edits {
+        if is_guarded {
+            ended.extend(run_together(std::mem::take(&mut group)).await);
+            ended.push(run.run().await);
+        } else {
+            group.push(run);
+        }
+    }
+    ended.extend(run_together(group).await);
+    ended
+}
+
+async fn run_together(mut runs: Vec<AsyncRun>) -> Vec<RunEnd> {
+    if runs.len() > 1 {
+        let group = Arc::new(EditGroup::default());
+        let mut attempts = Vec::with_capacity(runs.len());
+        for run in &mut runs {
+            run.context.edits = Some(group.clone());
+            attempts.push(run.attempt().await);
+            run.context.edits = None;
+        }
+        if task::spawn_blocking(move || group.write()).await.unwrap_or(false) {
+            return runs.into_iter().zip(attempts).map(|(run, it)| run.finish(it)).collect();
+        }
+    }
+
+    let mut ended = Vec::with_capacity(runs.len());
+    for run in runs {
+        // The attempt in the group has replaced nothing after all.
+        run.context.outbox.take_all();
+        ended.push(run.run().await);
+    }
+    ended
+}
