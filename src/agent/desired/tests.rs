@@ -12,7 +12,7 @@ use quorate_exchange::exchange::publish::plan::WantedExport;
 use quorate_exchange::exchange::{Address, Content, DEFAULT_CHANNEL, Export, HostInfo};
 use quorate_resources::engine;
 use quorate_resources::undo::History;
-use quorate_site::expand::Source;
+use quorate_site::expand::{Roles, Source};
 use quorate_site::mcl::{Answer, Query};
 use quorate_template::matching::ThisHost;
 
@@ -53,12 +53,17 @@ fn offer(desired: &mut Desired, text: &str) {
 /// Offers a program in mcl that reads the file at `path`.
 fn offer_reader(desired: &mut Desired, path: &str) {
     let text = format!("import \"os\"\nfile \"/copy\" {{ content => os.readfile({path:?}) }}");
-    let file = SourceFile { path: "main.mcl".into(), executable: false, bytes: text.into() };
-    let files = DeployedFiles::new(
-        Directory::new(vec![file]).unwrap(),
-        Box::new(|_, path| Ok(path.into())),
-    );
-    let source = Source::read_mcl("g", Some("main.mcl"), Arc::new(files)).unwrap().source.unwrap();
+    let files = deployed("main.mcl", &text);
+    offer_site(desired, Source::read_mcl("g", Some("main.mcl"), files).unwrap().source.unwrap());
+}
+
+fn deployed(path: &str, text: &str) -> Arc<DeployedFiles> {
+    let file = SourceFile { path: path.into(), executable: false, bytes: text.into() };
+    let directory = Directory::new(vec![file]).unwrap();
+    Arc::new(DeployedFiles::new(directory, Box::new(|_, path| Ok(path.into()))))
+}
+
+fn offer_site(desired: &mut Desired, source: Source) {
     let site = LoadedSite::new(source.into(), Secrets::Decrypted(Arc::default()), Vec::new());
     desired.offer(FileChange::Whole(ParsedFile::of_site(site), String::new()));
 }
@@ -230,7 +235,12 @@ fn file_without_a_graph_publishes_nothing_after_a_start() {
 #[test]
 fn fact_that_no_template_reads_causes_no_work() {
     let file = "{name: /a, content: '{{ me.facts.cpus | default(0) }}'}";
-    let mut desired = running(&format!("language: 3\ngraph: g\nresources: {{file: [{file}]}}"));
+    let text = format!("language: 3\ngraph: g\nresources: {{file: [{file}]}}");
+    let reading =
+        Source::read("site.yaml", text.clone(), deployed("site.yaml", &text), Roles::Used);
+    let mut desired = undecided();
+    offer_site(&mut desired, reading.source.unwrap());
+    assert!(effects(&mut desired).contains(&"accepted"));
     let facts = |json| Arc::new(Facts::from_json(&json));
 
     desired.set_facts(facts(serde_json::json!({"ip": "10.0.0.1"})));

@@ -117,7 +117,9 @@ const EXPORTED: &str = "hidden: true, export: true";
 /// Exports of this size just fit into their records, where they cost the most memory.
 pub(super) const EXPORT_BYTES: usize = 64_000;
 
+/// The content is literal, because templates may not produce that much.
 pub(super) fn large_exports(n: usize) -> String {
-    let content = format!("\"{{{{ 'x' * {EXPORT_BYTES} }}}}\"");
-    resources("file", n, |at, _| format!("name: DIR/f{at}, content: {content}, {EXPORTED}"))
+    let name = format!("name: 'DIR/f{{{{ item }}}}', for_each: range({n})");
+    let content = "x".repeat(EXPORT_BYTES);
+    resources("file", 1, |_, _| format!("{name}, content: {content}, {EXPORTED}"))
 }

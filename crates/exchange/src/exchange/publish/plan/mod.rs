@@ -353,8 +353,10 @@ impl Writer<'_> {
         // Store the fields in the record itself if they fit. To find out, encode the record and
         // check its size. Skip this test if the strings in the fields already exceed the limit.
         if export.fields.values().map(texts).sum::<usize>() <= RECORD_BYTES_MAX {
-            let value = record::encode(&export.kind, &record);
+            let mut value = record::encode(&export.kind, &record);
             if value.len() <= RECORD_BYTES_MAX {
+                // A first plan holds all records, and each may have twice the room that it needs.
+                value.shrink_to_fit();
                 return Ok(Written { value, body: None });
             }
         }
