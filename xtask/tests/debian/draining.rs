@@ -9,7 +9,6 @@ const UNIT: &str = "[Service]\nExecStart=/bin/sleep infinity\n\
 const RULE: &str = "\
 language: 3
 graph: g
-gone: remove
 collect:
 - {rule: pool, kind: value,
    gather: {kind: file, name: list, path: /run/list, content: '{{ exports | length }}'}}
@@ -40,10 +39,15 @@ fn engine_restart_stop_and_undo_drain_but_no_reload() {
     ] {
         node.sh(": >/run/seen");
         node.serve(&site);
+        if site == RULE {
+            // An undo that stops a service needs consent. Its export does not wait for that.
+            node.until("quorate undo | grep 'svc.app.: stop'");
+            node.sh("quorate undo --apply");
+        }
         node.until(&format!(
             "grep -x {backends} /run/list && test \"$(cat /run/seen)\" = '{seen}'"
         ));
         node.until("quorate status | grep 'converged *yes'");
     }
-    assert_eq!(node.log().matches("drained value[backend]").count(), 3, "{}", node.log());
+    assert_eq!(node.log().matches("drained value[backend]").count(), 2, "{}", node.log());
 }

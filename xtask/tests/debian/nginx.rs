@@ -129,7 +129,7 @@ impl Farm {
 
     fn deploy(&mut self, settings: &str, flags: &str) -> Output {
         self.set(settings);
-        let mut site = "language: 3\ngraph: farm\ngone: remove\nvars:\n".to_owned();
+        let mut site = "language: 3\ngraph: farm\nvars:\n".to_owned();
         for (name, value) in &self.settings {
             if !["web", "database", "broken"].contains(&name.as_str()) {
                 site += &format!("  {name}: {value}\n");

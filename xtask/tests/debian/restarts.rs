@@ -82,7 +82,7 @@ fn engine_deploy_rollback_and_reboot_lose_no_request() {
 #[ignore = "needs a container engine"]
 fn engine_restarts_lose_requests_without_while_and_lock() {
     let farm = Nodes::up(&["--example", "health"]);
-    let edit = "/every:/d; /lock:/d; /while:/d; s/export:/export: true/";
+    let edit = "/every:/d; /while:/d; s/export:/export: true/";
     farm.sh(&format!("sed -i '{edit}' /root/site/roles/shop/role.yaml"));
     let losses = losses(&farm);
     assert!(!losses.contains(&0), "{losses:?}");
