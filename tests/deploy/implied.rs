@@ -52,6 +52,18 @@ fn collected_file_goes_with_a_deploy_but_not_by_expiry() {
     wait_for("the undo", || cluster.file("h1", "h3").is_none().then_some(()));
 }
 
+#[test]
+#[ignore = "needs etcd"]
+fn collected_file_moves_with_its_export() {
+    let cluster = pair();
+    for name in ["old", "new"] {
+        let export = format!("file: [{{name: '@@f', path: /{name}, content: x, hosts: [h2]}}]");
+        deploy(&cluster, RULE, &export, &[]).exits(0);
+        cluster.gets("h1", name, "x");
+    }
+    wait_for("the undo", || cluster.file("h1", "old").is_none().then_some(()));
+}
+
 /// Deletes the exports of a host, as the end of their lease does.
 async fn expire(store: &impl quorate::store::Store, host: &str) {
     let all = store.keys("/quorate/1/x/").await.expect("etcd answers").entries;

@@ -182,10 +182,12 @@ fn collected_from<'e>(entry: &'e Entry, now: &Situation<'_>) -> Option<&'e Colle
     now.owners.policy.rules.contains(collected.rule.as_str()).then_some(collected)
 }
 
-/// Whether the export of a resource may only have expired, or have failed its check.
+/// Whether the export of a resource may only have expired, or have failed its check. If the host
+/// still collects the resource, its export has given up this part, such as an old path.
 fn may_be_exported_again(entry: &Entry, now: &Situation<'_>) -> bool {
     entry.fate == Fate::Managed
         && collected_from(entry, now).is_some_and(|from| !now.conditions.has_withdrawn(from))
+        && !now.owners.collected.contains_key(&entry.owner.id())
 }
 
 /// Whether an entry of a rolled-back deploy ends, because the part has an older one again. It could
