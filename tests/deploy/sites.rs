@@ -203,7 +203,7 @@ fn restart_or_lost_key_rewrites_nothing_elsewhere() {
     cluster.gets("h2", "keys", "key-h1 key-h2 new");
 }
 
-pub(crate) const SECRET: &str = "hunter2-Xq9";
+pub(crate) const SECRET: &str = "hunter2Xq9";
 
 /// Deploys a secret to `h1`, `h2` and `h4`. It is part of a file, and of a rule's result.
 fn with_secret(age: &Age) -> Cluster {

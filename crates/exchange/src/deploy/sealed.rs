@@ -259,7 +259,9 @@ mod tests {
     fn stored_sample_opens_only_for_its_readers() {
         let sample = include_str!("../../../../tests/compat/sealed-1.json");
         let stored = Sealed::of(&directory(&[(SEALED_FILE, sample)]));
-        // The sample is from before a seal noted the flaws of its secret.
+        let with_flaw = include_str!("../../../../tests/compat/sealed-1-flaw.json");
+        assert_eq!(Sealed::of(&directory(&[(SEALED_FILE, with_flaw)])), sealed());
+        // The first sample is from before a seal noted the flaws of its secret.
         let mut wanted = sealed();
         wanted.secrets.values_mut().for_each(|entry| entry.flaw = None);
         assert_eq!(stored, wanted);
