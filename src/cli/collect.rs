@@ -153,7 +153,8 @@ pub(super) fn run(args: &Args) -> CommandResult {
         Verb::Explain(args) => args,
         Verb::Accept(args) => return accept(args),
     };
-    // The steps of all exports are large, and a list in text shows none. No export has an empty name.
+    // The steps of all exports are large, and a list in text shows none. No export has an empty
+    // name.
     let steps_of = args.resource.as_deref().or((!args.json).then_some(""));
     let found = match (&args.exports, &args.graph, &args.on) {
         (Some(exports), Some(graph), Some(host)) => explain_files(exports, graph, host),

@@ -194,7 +194,9 @@ fn unpredicted_hold_stops_the_rollout() {
     cluster.deploy(&[]).exits(6);
     cluster.gets("h1", "list", "h2:p80 ");
     cluster.write("site.yaml", &site.replace("[h2, h3]", "[h3]"));
-    cluster.deploy(&STEPS).exits(6).says("which the plan did not predict").says("rolled back");
+    cluster.deploy(&STEPS).exits(1).says("empties");
+    let confirmed = cluster.deploy(&[&STEPS[..], &["--confirm", "all"]].concat()).exits(6);
+    confirmed.says("which the plan did not predict").says("rolled back");
 }
 
 #[test]

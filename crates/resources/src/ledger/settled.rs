@@ -109,7 +109,7 @@ impl SettledFile {
         self.lines_about(object).next().is_some()
     }
 
-    /// Whether [`Self::open`] is quick. It parses all entries of the object, such as a file's lines.
+    /// Whether [`Self::open`] is quick. It parses all entries of the object.
     pub(super) fn has_few_entries(&self, object: &str) -> bool {
         self.lines_about(object).nth(FEW_ENTRIES).is_none()
     }

@@ -129,6 +129,7 @@ mod tests {
     use std::path::Path;
 
     use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
 
     use super::*;
     use crate::kind::test_run::{build, context};
@@ -193,7 +194,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..ProptestConfig::with_cases(60) })]
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..Default::default() })]
         #[test]
         fn group_gives_the_same_file_results_and_undos(
             old in prop::sample::select(&FILES[..]),

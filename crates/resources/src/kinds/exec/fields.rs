@@ -85,10 +85,7 @@ pub(super) const FIELDS: &[FieldDef] = &[
     ),
     FieldDef::text("doneshell", "like `shell`, for `donecmd`"),
     FieldDef::text("donecwd", "like `cwd`, for `donecmd`"),
-    FieldDef::text(
-        "undocmd",
-        "a command that reverses `cmd`, for `gone: remove` and `rollback: undo`",
-    ),
+    FieldDef::text("undocmd", "a command that reverses `cmd` when the resource is undone"),
     FieldDef::text("undoshell", "like `shell`, for `undocmd`"),
     FieldDef::text(
         "watchcmd",
