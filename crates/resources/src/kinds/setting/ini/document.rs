@@ -273,32 +273,34 @@ pub(super) fn disabled<'a>(
 
 /// The separator that most settings use. Disabled settings count if there are no others.
 pub(super) fn style_of(old: &[u8]) -> Separator {
-    let lines = || old.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
-    let active = |style| {
-        let lines = lines()
-            .filter(|text| !is_comment(text) && !matches!(text, [b'[' | b'!', ..] | [.., b'{']))
-            // The items of a list in YAML are no settings.
-            .filter(|text| !text.starts_with(b"- "));
-        let separators = lines.filter_map(|text| {
-            let entry = Entry::parse(text, &GENERAL, Separator::Space)?;
-            let has_spaced_key = entry.value.windows(2).any(|pair| pair == b" =");
-            match entry.separator {
-                Separator::Space if has_spaced_key => Some(Separator::Equals),
-                Separator::Space if entry.value.is_empty() => None,
-                separator => Some(separator),
-            }
-        });
-        separators.filter(|separator| *separator == style).count()
-    };
-    let commented = |style| {
-        let lines = lines().filter(|text| text.get(1) != Some(&b' '));
-        lines
-            .filter_map(|text| disabled(text, &GENERAL, style))
-            .filter(|it| !it.gap.is_empty())
-            .count()
-    };
-    let styles = [Separator::Space, Separator::Colon, Separator::Equals].into_iter();
-    styles.max_by_key(|style| (active(*style), commented(*style))).unwrap_or(Separator::Equals)
+    const STYLES: [Separator; 3] = [Separator::Space, Separator::Colon, Separator::Equals];
+    // For each style: the active settings, and the disabled ones.
+    let mut counts = [(0, 0); STYLES.len()];
+    for text in crate::kinds::lines::of(old).into_iter().map(<[u8]>::trim_ascii) {
+        let used = separator_of(text);
+        for (style, (active, commented)) in STYLES.into_iter().zip(&mut counts) {
+            let entry = disabled(text, &GENERAL, style).filter(|_| text.get(1) != Some(&b' '));
+            *active += usize::from(used == Some(style));
+            *commented += usize::from(entry.is_some_and(|entry| !entry.gap.is_empty()));
+        }
+    }
+    let most = STYLES.into_iter().zip(counts).max_by_key(|(_, counts)| *counts);
+    most.map_or(Separator::Equals, |(style, _)| style)
+}
+
+/// The separator of a line that is evidently a setting. The items of a list in YAML are none.
+fn separator_of(text: &[u8]) -> Option<Separator> {
+    if is_comment(text) || matches!(text, [b'[' | b'!', ..] | [.., b'{'] | [b'-', b' ', ..]) {
+        return None;
+    }
+    let entry = Entry::parse(text, &GENERAL, Separator::Space)?;
+    match entry.separator {
+        Separator::Space if entry.value.windows(2).any(|pair| pair == b" =") => {
+            Some(Separator::Equals)
+        }
+        Separator::Space if entry.value.is_empty() => None,
+        separator => Some(separator),
+    }
 }
 
 fn is_remark(line: &[u8]) -> bool {
