@@ -110,6 +110,12 @@ fn describe<'g>(
     let mut service = Service { stays_stopped: state == Some("stopped"), ..Service::default() };
 
     let mut checks = neighbours.probes_after(id, graph);
+    // A migration does not own the probes of a backend after it, even if that has no `lock`.
+    for later in backends.values().flat_map(|backend| &backend.services) {
+        if id.kind() != "svc" && neighbours.earlier(later, false).contains(id) {
+            checks = &checks - &neighbours.probes_after(later, graph);
+        }
+    }
     for (address, backend) in backends.iter().filter(|(_, backend)| backend.services.contains(id)) {
         checks.insert(&backend.terms.check);
         service.definitions.exports.push(RecordedExport::of(address, backend));
