@@ -84,6 +84,9 @@ pub struct ServiceStanding {
     /// Whether the service fails its probe, although it runs and no change has broken it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub only_fails_probe: bool,
+    /// Whether the service fails its probe, and a change may be the cause.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_broken: bool,
     /// Whether a rule keeps the host from queueing for the lock.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_blocked: bool,

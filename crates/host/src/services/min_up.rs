@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::peers::{LockPeers, PeerState, PeerStates};
+use super::record::TurnStage;
 use super::rules::TurnWait;
 use super::tracked::{Condition, TrackedService};
 use super::view::HostView;
@@ -20,15 +21,29 @@ const OFFLINE_DELAY: Duration = Duration::from_secs(12);
 /// When the hosts of a service have gone down.
 #[derive(Default)]
 pub(super) struct Outages {
+    /// When the service must be up after a start of the agent, a pause or a restart.
+    start_ends: Option<Duration>,
+    /// Whether it has passed its probe since then, or has had the time for that.
+    pub(super) has_started: bool,
     failing_since: Option<Duration>,
-    /// For each other host that is not healthy, the earliest and the latest possible time.
-    others: BTreeMap<HostName, (Duration, Duration)>,
+    /// Until then, the probe may fail for a dead host that the store still lists as healthy.
+    doubt_ends: Option<Duration>,
+    /// Since when no other host explains the failure.
+    alone_since: Option<Duration>,
+    /// For each other host that is not healthy, the latest time at which it can have gone down.
+    others: BTreeMap<HostName, Duration>,
+}
+
+impl Outages {
+    pub(super) fn timers(&self) -> [Option<Duration>; 2] {
+        [self.start_ends.filter(|_| !self.has_started), self.doubt_ends]
+    }
 }
 
 impl TrackedService {
     fn peer_states<'a>(&'a self, host: HostView<'a>) -> Option<PeerStates<'a>> {
-        let mut states = LockPeers::of(self.service.lock.as_ref()?, host)?.states(self)?;
-        // An offline host cannot tell that its lock has a new name.
+        let mut states = self.peers(host)?.states(self)?;
+        // An offline or paused host cannot tell that its lock has a new name.
         if let Some(former) = &self.record.former_lock {
             for name in LockPeers::of(former, host)?.absent() {
                 states.entry(name).or_insert(PeerState::Offline);
@@ -44,25 +59,52 @@ impl TrackedService {
             self.is_revised = true;
         }
 
-        // Without the store, the times are lost. All failures then seem to have begun together.
         let before = std::mem::take(&mut self.outages);
-        let Some(states) = self.peer_states(host) else { return };
-        let peers = self.service.lock.as_ref().and_then(|lock| LockPeers::of(lock, host));
-        let Some(peers) = peers else { return };
-        let mut others = BTreeMap::new();
-        for (name, state) in states.into_iter().filter(|(_, state)| *state != PeerState::Healthy) {
-            let delay = if state == PeerState::Offline { OFFLINE_DELAY } else { Duration::ZERO };
-            let known = before.others.get(name).copied();
-            let (earliest, mut latest) = known.unwrap_or((now.saturating_sub(delay), now));
-            // A host counts as down for its whole turn, and may stop its service at any time in it.
-            if peers.holders().any(|holder| holder == name) && state != PeerState::Offline {
-                latest = now;
-            }
-            others.insert(name.clone(), (earliest, latest));
+        let is_healthy = self.condition(host) == Condition::Healthy;
+        if self.is_present(host) {
+            let end = before.start_ends.unwrap_or(now + self.service.probe_timeout);
+            self.outages.start_ends = Some(end);
+            self.outages.has_started = before.has_started || is_healthy || end <= now;
         }
-        let is_failing = self.condition(host) != Condition::Healthy;
-        let failing_since = is_failing.then(|| before.failing_since.unwrap_or(now));
-        self.outages = Outages { failing_since, others };
+        // A turn or an operator may have cured the service, so the diagnosis then begins anew.
+        let has_returned = before.start_ends.is_none() && self.is_present(host);
+        let starts_over = is_healthy || has_returned || self.stage() == Some(TurnStage::Checking);
+        let alone_since = before.alone_since.filter(|_| !starts_over);
+        // A host that goes down later takes nothing back.
+        let is_certain = alone_since.is_some_and(|since| since + OFFLINE_DELAY <= now);
+        self.outages.alone_since = alone_since.filter(|_| is_certain);
+
+        // Without the store, the times are lost. All failures then seem to have begun together.
+        let (Some(peers), Some(states)) = (self.peers(host), self.peer_states(host)) else {
+            return;
+        };
+        let mut others = BTreeMap::new();
+        for (&name, _) in states.iter().filter(|(_, state)| **state != PeerState::Healthy) {
+            // A host counts as down for its whole turn, and may stop its service at any time in it.
+            let known = before.others.get(name).filter(|_| !peers.is_turn_of(name));
+            others.insert(name.clone(), known.copied().unwrap_or(now));
+        }
+        // A change is to blame if another host passes the probe, or if all of them run.
+        let is_blamed = if states.values().any(|state| *state == PeerState::Healthy) {
+            self.has_tried_change() || self.record.probation.is_some()
+        } else {
+            self.is_broken_by_change(host) && states.values().all(|own| *own == PeerState::Running)
+        };
+        self.outages.others = others;
+        if is_healthy {
+            return;
+        }
+
+        self.outages.failing_since = before.failing_since.or(Some(now));
+        let doubt_ends =
+            before.failing_since.map_or(Some(now + OFFLINE_DELAY), |_| before.doubt_ends);
+        self.outages.doubt_ends = doubt_ends.filter(|end| now < *end && !is_certain);
+        let is_alone = is_certain || is_blamed || !self.fails_with_peer(PeerState::Healthy, host);
+        self.outages.alone_since = is_alone.then(|| alone_since.unwrap_or(now));
+        // The change may only seem to have failed, because another host has died meanwhile.
+        if !is_alone && self.is_broken(host) && self.fails_with_peer(PeerState::Offline, host) {
+            self.note_may_be_intact();
+        }
     }
 
     /// Whether the probe has failed ever since another host went down that is at most `state` now.
@@ -71,11 +113,19 @@ impl TrackedService {
         else {
             return true;
         };
-        let delay = self.service.probe_delay;
-        self.outages.others.iter().any(|(name, (earliest, latest))| {
+        self.outages.others.iter().any(|(name, down_at)| {
             states.get(name).is_some_and(|own| *own <= state)
-                && (earliest.saturating_sub(delay)..=latest.saturating_add(delay)).contains(&since)
+                && since <= down_at.saturating_add(self.service.probe_delay)
         })
+    }
+
+    pub(super) fn has_tried_change(&self) -> bool {
+        self.record.turn.as_ref().is_some_and(|turn| turn.change.is_some())
+    }
+
+    /// A turn that has not got as far as its restart has broken nothing.
+    fn is_broken_by_change(&self, host: HostView<'_>) -> bool {
+        self.has_tried_change() && self.is_broken(host) && !self.has_unloaded_parts()
     }
 
     /// Whether a turn can take nothing away from the service.
@@ -89,12 +139,14 @@ impl TrackedService {
         if !self.exports().is_empty() {
             return self.is_withdrawn(host);
         }
-        // A change that has passed its turn is not to blame if another host has just died.
-        let is_excused =
-            self.record.must_stay_healthy && self.fails_with_peer(PeerState::Offline, host);
+        // Two broken hosts must not wait for each other.
+        let are_present =
+            |states: PeerStates<'_>| states.values().all(|own| *own > PeerState::Away);
         self.condition(host) == Condition::Unhealthy
-            && ((self.is_broken(host) && !is_excused)
-                || !self.fails_with_peer(PeerState::Healthy, host))
+            && self.outages.doubt_ends.is_none()
+            && (self.outages.alone_since.is_some()
+                || (self.is_broken_by_change(host)
+                    && self.peer_states(host).is_some_and(are_present)))
     }
 
     /// Why this host may not go down yet.
@@ -111,6 +163,15 @@ impl TrackedService {
         let down = Vec::from_iter(down.map(|(name, _)| (*name).clone()));
         let min_up = min_up(self.service.min_up, states.len() + 1);
         let up = states.len() - down.len();
+
+        // One death would explain the failure, so there must be a host to spare.
+        let may_miss_one = states.values().any(|state| *state == PeerState::Healthy);
+        if is_failing
+            && self.outages.doubt_ends.is_some()
+            && up < min_up + usize::from(may_miss_one)
+        {
+            return Some(TurnWait::Doubt);
+        }
         (up < min_up).then_some(TurnWait::MinUp { min_up, up, down })
     }
 }

@@ -13,7 +13,10 @@ use quorate_exchange::locks::{ServiceChange, ServiceStanding, Table};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum PeerState {
     Offline,
-    Down,
+    /// It is paused, or its service is stopped, starting or in a turn.
+    Away,
+    /// It fails its probe, and a change may be the cause.
+    Broken,
     /// It fails its probe, but no change has broken it.
     Running,
     Healthy,
@@ -62,23 +65,28 @@ impl<'a> LockPeers<'a> {
                 PeerState::Offline
             } else if self.table.standings[name].revision < around.online_since(name) {
                 // It has just returned, and its service may not have.
-                PeerState::Down
+                PeerState::Away
             } else if own.is_healthy {
                 PeerState::Healthy
             } else if own.only_fails_probe {
                 PeerState::Running
+            } else if own.is_broken {
+                PeerState::Broken
             } else {
-                PeerState::Down
+                PeerState::Away
             };
             states.entry(name).and_modify(|worst| *worst = state.min(*worst)).or_insert(state);
         }
         Some(states)
     }
 
-    /// The hosts of the service that are offline, or not known to be online.
+    /// The hosts of the service that are not known to be online and healthy.
     pub(super) fn absent(&self) -> impl Iterator<Item = &'a HostName> {
+        let around = self.host.around;
         let members = self.current().filter(|(_, own)| !own.is_command && own.counts());
-        members.map(|(name, _)| name).filter(|name| self.host.around.is_online(name) != Some(true))
+        let absent =
+            members.filter(|(name, own)| !own.is_healthy || around.is_online(name) != Some(true));
+        absent.map(|(name, _)| name)
     }
 
     /// Whether the store says that this host has been healthy, perhaps under an earlier agent.
@@ -102,14 +110,14 @@ impl<'a> LockPeers<'a> {
         self.current().any(|(_, service)| service.is_blocked)
     }
 
-    pub(super) fn holders(&self) -> impl Iterator<Item = &'a HostName> {
-        let others = self.table.held.iter().filter(|(name, _)| *name != self.host.name);
-        others.filter(|(_, claim)| claim.locks.contains(self.lock)).map(|(name, _)| name)
+    /// Whether that host takes a turn that will end by itself.
+    pub(super) fn is_turn_of(&self, name: &HostName) -> bool {
+        let holds = self.table.held.get(name).is_some_and(|claim| claim.locks.contains(self.lock));
+        holds && name != self.host.name && !self.is_offline(name)
     }
 
-    /// Whether another host takes a turn that will end by itself.
     pub(super) fn is_turn_running(&self) -> bool {
-        self.holders().any(|holder| !self.is_offline(holder))
+        self.table.held.keys().any(|holder| self.is_turn_of(holder))
     }
 
     /// Rule 5: why `tracked` may not take this change.
@@ -141,9 +149,6 @@ impl<'a> LockPeers<'a> {
                 }
             }
 
-            // The hosts behind a running turn stay in the queue.
-            let is_running =
-                || self.holders().any(|holder| holder == name) && !self.is_offline(name);
             // A host that is unhealthy after its turn waits for this one to return, and says more
             // only then. While a third host is healthy, no probe fails for the whole cluster.
             let awaits_this_host = || {
@@ -156,7 +161,8 @@ impl<'a> LockPeers<'a> {
                 && trial.change.is_same(change)
                 && (trial.was_healthy || !may_try())
                 && !is_over(&trial.change)
-                && !is_running()
+                // The hosts behind a running turn stay in the queue.
+                && !self.is_turn_of(name)
                 && !awaits_this_host()
             {
                 return Some(TurnWait::Unproven(name.clone()));

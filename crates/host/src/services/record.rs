@@ -119,19 +119,20 @@ impl RecordedExport {
 }
 
 /// How far a turn has got.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum TurnStage {
     /// The host changes the files, and restarts the service.
     Changing,
     /// The host reboots, or is in maintenance.
+    #[default]
     Away,
     /// The probes must pass, and the exports return to the store.
     Checking,
     Failed,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Turn {
     pub(super) stage: TurnStage,
     /// Whether the host was healthy before. Only then does a failure stop the change everywhere.
@@ -148,7 +149,7 @@ pub(super) struct Turn {
     #[serde(default)]
     pub(super) is_reload: bool,
     /// Whether a failing probe may be about another host: the turn has changed nothing, the service
-    /// has been healthy since its failure, or it has only failed while another host was away.
+    /// has been healthy since its failure, or it has failed together with another host.
     #[serde(default, rename = "has_recovered")]
     pub(super) may_be_intact: bool,
     /// Whether a pause has let an operator put other files in place.
@@ -179,7 +180,7 @@ pub(super) enum Suspicion {
 #[serde(default)]
 pub(super) struct ServiceRecord {
     pub(super) lock: Option<String>,
-    /// The lock before a rename, for as long as an offline host is known only under that name.
+    /// The lock before a rename, while a host that is down is known only under that name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) former_lock: Option<String>,
     /// Whether the service has ever been healthy on this host.
@@ -215,28 +216,6 @@ impl ServiceRecord {
     }
 }
 
-impl Turn {
-    pub(super) fn new(stage: TurnStage, was_healthy: bool) -> Self {
-        Turn {
-            stage,
-            was_healthy,
-            excused: BTreeSet::new(),
-            change: None,
-            covers_wanted: false,
-            is_forgiven: false,
-            is_reload: false,
-            may_be_intact: false,
-            was_paused: false,
-            interruptions: 0,
-        }
-    }
-
-    /// Whether a failing probe shows that a change has broken this very host.
-    pub(super) fn is_broken_if_unhealthy(&self) -> bool {
-        self.was_healthy && !self.may_be_intact
-    }
-}
-
 pub(super) type ServiceRecords = BTreeMap<String, ServiceRecord>;
 
 /// The content of the state file. Agents that know only `v` and `services` can still read it.
@@ -266,7 +245,8 @@ impl SavedServices {
                 fields.take_if(has_secret);
             }
             running.templates.retain(|_, own| {
-                !own.bindings.as_ref().is_some_and(|it| it.is_hidden || it.is_private)
+                !has_secret(&mut own.fields)
+                    && !own.bindings.as_ref().is_some_and(|it| it.is_hidden || it.is_private)
             });
             for export in &mut running.exports {
                 export.fields.take_if(|fields| export.is_sealed || has_secret(fields));

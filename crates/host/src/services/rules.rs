@@ -20,6 +20,8 @@ pub(super) enum TurnWait {
     Lock(Wait),
     /// The host does not know yet whether its service works.
     FirstCheck,
+    /// The probe has just begun to fail, perhaps because another host has died.
+    Doubt,
     /// Too few other hosts are up.
     MinUp {
         min_up: usize,
@@ -47,6 +49,7 @@ impl TurnWait {
         match self {
             TurnWait::Lock(_) => "the lock is free".to_owned(),
             TurnWait::FirstCheck => "that check ends".to_owned(),
+            TurnWait::Doubt => "a dead host would be offline".to_owned(),
             TurnWait::MinUp { .. } => "enough hosts are up".to_owned(),
             TurnWait::Stopped { host, was_healthy: true } | TurnWait::Unproven(host) => {
                 format!("{host} passes with it, or you deploy a fix")
@@ -93,6 +96,7 @@ impl fmt::Display for TurnWait {
         match self {
             TurnWait::Lock(wait) => wait.fmt(f),
             TurnWait::FirstCheck => f.write_str("waiting for the first check of its probe"),
+            TurnWait::Doubt => f.write_str("waiting, because its probe may fail for a dead host"),
             TurnWait::MinUp { min_up, up, down } if down.is_empty() => {
                 write!(
                     f,

@@ -134,10 +134,12 @@ impl TrackedService {
             } else {
                 !self.has_unloaded_parts() && !self.record.owes_restart && !self.was_paused()
             };
+            // Without exports, the probe may only have failed for another host before the turn.
+            let is_watched = trial.was_healthy || self.exports().is_empty();
             let record = &mut self.record;
             if !is_loaded {
                 record.note_failure();
-            } else if trial.was_healthy && !self.service.is_command {
+            } else if is_watched && !self.service.is_command {
                 let passed_before = record.passed.clone();
                 record.probation =
                     Some(Probation { change: trial.change, passed_before, suspicion: None });
@@ -174,7 +176,7 @@ impl TrackedService {
     /// Watches a change after its turn, for as long as another host lacks it.
     pub(super) fn follow_probation(&mut self, host: HostView<'_>) -> Option<TurnEffect> {
         let probation = self.record.probation.as_ref()?;
-        let peers = LockPeers::of(self.service.lock.as_ref()?, host)?;
+        let peers = self.peers(host)?;
         if !peers.passed().any(|passed| probation.is_missing_from(passed)) {
             self.record.probation = None;
             self.is_revised = true;
@@ -182,6 +184,9 @@ impl TrackedService {
         }
 
         let condition = self.condition(host);
+        // The probe of an export with `while` tests this host alone.
+        let fails_with_peer =
+            || self.exports().is_empty() && self.fails_with_peer(PeerState::Broken, host);
         let before = probation.suspicion;
         let mut effect = None;
         let suspicion = match (condition, before) {
@@ -190,9 +195,7 @@ impl TrackedService {
             (_, Some(_)) if host.held.is_paused() => return Some(self.fail_late()),
             (Condition::Healthy, _) | (Condition::Unchecked | Condition::Uncertain, None) => None,
             // A probe may test the whole cluster, so it says little while another host is away.
-            _ if peers.is_turn_running() || self.fails_with_peer(PeerState::Down, host) => {
-                Some(Suspicion::AwaitsOtherHost)
-            }
+            _ if peers.is_turn_running() || fails_with_peer() => Some(Suspicion::AwaitsOtherHost),
             (_, Some(Suspicion::AwaitsOtherHost)) => {
                 effect = Some(TurnEffect::StartOver(self.checks().to_vec()));
                 Some(Suspicion::AwaitsCheck)
@@ -214,8 +217,10 @@ impl TrackedService {
             record.turn = Some(Turn {
                 change: Some(change),
                 covers_wanted: !is_outdated,
-                may_be_intact: suspicion == Some(Suspicion::AwaitsOtherHost),
-                ..Turn::new(TurnStage::Failed, true)
+                may_be_intact: suspicion.is_some(),
+                stage: TurnStage::Failed,
+                was_healthy: true,
+                ..Turn::default()
             });
             record.must_stay_healthy = true;
             record.note_failure();

@@ -373,6 +373,12 @@ impl TrackedService {
             && self.condition(host) != Condition::Healthy
     }
 
+    pub(super) fn note_may_be_intact(&mut self) {
+        if let Some(turn) = &mut self.record.turn {
+            self.is_revised |= !std::mem::replace(&mut turn.may_be_intact, true);
+        }
+    }
+
     /// Whether its unit does not run.
     pub(super) fn is_stopped(&self, host: HostView<'_>) -> bool {
         host.health(&self.id) == CheckHealth::Unhealthy
@@ -390,7 +396,7 @@ impl TrackedService {
     pub(super) fn timers(&self) -> impl Iterator<Item = Duration> {
         let head_start = self.wants_since.map(|since| since + HEAD_START);
         let proof = self.healthy_since.map(|since| since + self.service.probe_timeout);
-        [head_start, proof, self.checks_begin].into_iter().flatten()
+        [head_start, proof, self.checks_begin].into_iter().chain(self.outages.timers()).flatten()
     }
 
     pub(super) fn checks(&self) -> &[ResourceId] {
@@ -534,11 +540,12 @@ impl TrackedService {
 
         // Maintenance changes nothing that could break the service.
         let may_be_intact = stage == TurnStage::Away;
-        let mut turn = Turn { excused, may_be_intact, ..Turn::new(stage, is_healthy) };
+        let mut turn = Turn { stage, excused, may_be_intact, ..Turn::default() };
         // A probe of the whole cluster may only have failed for the host that was away before.
-        turn.was_healthy |= may_be_intact && self.record.has_worked && self.exports.is_empty();
+        turn.was_healthy =
+            is_healthy || (may_be_intact && self.record.has_worked && self.exports.is_empty());
         if let Some(earlier) = earlier {
-            turn.may_be_intact &= !earlier.is_broken_if_unhealthy();
+            turn.may_be_intact &= earlier.may_be_intact;
             turn.was_healthy |= earlier.was_healthy;
             turn.change = earlier.change;
             turn.interruptions = earlier.interruptions;
@@ -597,7 +604,9 @@ impl TrackedService {
     /// Lets the lock of an earlier agent stay until the service has passed its checks.
     pub(super) fn inherit_lock(&mut self) {
         if self.record.turn.is_none() {
-            self.record.turn = Some(Turn::new(TurnStage::Away, true));
+            // That agent would have recorded a turn before it changed anything.
+            self.record.turn =
+                Some(Turn { was_healthy: true, may_be_intact: true, ..Turn::default() });
             self.is_revised = true;
         }
     }
@@ -757,11 +766,8 @@ impl TrackedService {
         gate: &Gate,
         host: HostView<'_>,
     ) -> Option<TurnEffect> {
-        let is_healthy = self.condition(host) == Condition::Healthy;
-        if let Some(turn) = self.record.turn.as_mut().filter(|turn| turn.stage == TurnStage::Failed)
-        {
-            self.is_revised |= is_healthy && !turn.may_be_intact;
-            turn.may_be_intact |= is_healthy;
+        if self.checks_begin.is_none() && self.condition(host) == Condition::Healthy {
+            self.note_may_be_intact();
         }
 
         if self.verdict(progress, gate, host)? {
@@ -856,35 +862,51 @@ impl TrackedService {
 
     /// Whether other hosts can rely on this one.
     pub(super) fn is_healthy(&self, host: HostView<'_>) -> bool {
-        let is_interrupted = matches!(self.stage(), Some(TurnStage::Changing | TurnStage::Away));
-        self.is_published && !is_interrupted && self.condition(host) == Condition::Healthy
+        self.is_published && !self.is_interrupted() && self.condition(host) == Condition::Healthy
+    }
+
+    pub(super) fn is_interrupted(&self) -> bool {
+        matches!(self.stage(), Some(TurnStage::Changing | TurnStage::Away))
+    }
+
+    pub(super) fn is_present(&self, host: HostView<'_>) -> bool {
+        !host.held.is_paused() && !self.is_interrupted()
+    }
+
+    /// `None` without a lock, and until the store has been read.
+    pub(super) fn peers<'a>(&'a self, host: HostView<'a>) -> Option<LockPeers<'a>> {
+        LockPeers::of(self.service.lock.as_ref()?, host)
     }
 
     /// `None` for a service without a lock.
     pub(super) fn standing(&self, host: HostView<'_>) -> Option<ServiceStanding> {
-        let is_present = !host.held.is_paused()
-            && !matches!(self.stage(), Some(TurnStage::Changing | TurnStage::Away));
-        let is_healthy = if self.service.is_command {
-            !host.held.is_paused()
-        } else {
-            is_present && self.is_healthy(host)
-        };
-        let runs = is_present && self.record.has_worked && !self.is_stopped(host);
+        let is_healthy =
+            !host.held.is_paused() && (self.service.is_command || self.is_healthy(host));
+        let fails = !is_healthy
+            && self.record.has_worked
+            && self.is_present(host)
+            && self.outages.has_started;
+        // Nobody may rely on a service that can have started with a change that has not passed.
+        let standing = self.record.standing()?;
+        let is_broken = self.is_broken(host)
+            || self.has_tried_change()
+            || self.has_unloaded_parts()
+            || standing.stops().next().is_some();
         Some(ServiceStanding {
             is_member: self.is_member(host),
             is_healthy,
-            only_fails_probe: runs && !is_healthy && !self.is_broken(host),
+            only_fails_probe: fails && !self.is_stopped(host) && !is_broken,
+            is_broken: fails && is_broken,
             is_command: self.service.is_command,
             is_lost: self.service.stays_stopped,
-            ..self.record.standing()?
+            ..standing
         })
     }
 
     /// Whether this is one of the service's hosts. A reinstalled host stays one.
     fn is_member(&self, host: HostView<'_>) -> bool {
-        let peers = self.service.lock.as_ref().and_then(|lock| LockPeers::of(lock, host));
-        !self.service.stays_stopped
-            && (self.record.has_worked || peers.is_some_and(|peers| peers.include_this_host()))
+        let was_member = || self.peers(host).is_some_and(|peers| peers.include_this_host());
+        !self.service.stays_stopped && (self.record.has_worked || was_member())
     }
 
     /// `None` for a service without a lock.

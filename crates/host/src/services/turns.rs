@@ -381,7 +381,7 @@ impl Turns {
 
         if gate.is_host_away() {
             for tracked in self.services.values_mut() {
-                if !matches!(tracked.stage(), Some(TurnStage::Changing | TurnStage::Away)) {
+                if !tracked.is_interrupted() {
                     tracked.begin_turn(TurnStage::Away, false, host);
                 }
             }
@@ -583,7 +583,7 @@ impl Turns {
                 TurnWait::Lock(Wait::Held { .. } | Wait::Behind { .. })
                 | TurnWait::Unproven(_)
                 | TurnWait::UnhealthyHostFirst(_) => &[],
-                TurnWait::Lock(_) | TurnWait::FirstCheck => continue,
+                TurnWait::Lock(_) | TurnWait::FirstCheck | TurnWait::Doubt => continue,
             };
             report.is_waiting = true;
             report.needs.extend(helpers.iter().take(NEEDED_HOSTS_MAX).map(ToString::to_string));
