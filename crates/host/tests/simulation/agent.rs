@@ -603,16 +603,9 @@ impl Agent {
         self.known.health(&probe) == CheckHealth::Confirmed && !self.has_failed_run
     }
 
-    /// Whether `app` passes its probe outside a turn.
-    pub(super) fn has_proved_restart(&self) -> bool {
-        self.known.health(&ResourceId::new("probe", "app")) == CheckHealth::Confirmed
-            && !self.services.holds_lock()
-    }
-
-    /// Whether the probe of `app` asks another port than that of its process.
-    pub(super) fn probes_wrong_port(&self, machine: &Machine) -> bool {
-        let monitor = self.known.monitors.get(&ResourceId::new("probe", "app"));
-        monitor.is_some_and(|own| machine.port() != Some(own.port as usize))
+    /// The port that the probe of `app` asks.
+    pub(super) fn probed_port(&self) -> Option<usize> {
+        Some(self.known.monitors.get(&ResourceId::new("probe", "app"))?.port as usize)
     }
 
     /// Whether a failure keeps a service from running at all.
@@ -629,6 +622,10 @@ impl Agent {
         }
         all.extend(self.services.held_locks_reason(Duration::ZERO));
         all
+    }
+
+    pub(super) fn asks_for_retry(&self) -> bool {
+        self.errors().iter().any(|error| error.contains("`quorate retry`"))
     }
 
     pub(super) fn errors(&self) -> Vec<String> {

@@ -6,12 +6,24 @@ use quorate_exchange::locks::waiting_key;
 use quorate_host::services::Subject;
 
 use super::agent::Agent;
+use super::judge::needs_repair;
 use super::machine::StateDirectory;
-use super::site::{Quality, Release, Version};
-use super::{Host, Shop};
+use super::site::{Files, Quality, Release, Version};
+use super::{Cluster, Host, Shop};
 
 /// After this many seconds without a sign of life, a host is offline.
 pub(super) const CLAIM_LEASE: u64 = 10;
+
+impl Host {
+    fn repair_by_hand(&mut self, files: Files, cluster: &Cluster) {
+        let Host { machine, agent } = self;
+        machine.pause.get_or_insert(false);
+        agent.iter_mut().for_each(|agent| agent.follow_pause(machine.pause));
+        machine.files = files;
+        machine.start_all(cluster);
+        agent.iter_mut().for_each(Agent::notice_drift);
+    }
+}
 
 impl Shop {
     pub(super) fn suffer(&mut self) {
@@ -52,7 +64,7 @@ impl Shop {
     }
 
     fn break_something(&mut self, at: usize) -> Option<&'static str> {
-        let Shop { dice, cluster, hosts, balancer, .. } = self;
+        let Shop { dice, cluster, hosts, balancer, judge, .. } = self;
         let Host { machine, agent } = &mut hosts[at];
         Some(match dice.below(18) {
             0..2 => {
@@ -69,6 +81,7 @@ impl Shop {
                 "a file drifts"
             }
             11..13 => {
+                judge.note_power_loss(machine, cluster);
                 *agent = None;
                 machine.is_powered = false;
                 machine.processes.clear();
@@ -127,11 +140,7 @@ impl Shop {
                 "maintenance begins"
             }
             3..5 if machine.is_powered && !machine.files.is_empty() && may_repair => {
-                machine.pause.get_or_insert(false);
-                agent.iter_mut().for_each(|agent| agent.follow_pause(machine.pause));
-                machine.files = Release::first().files;
-                machine.start_all(cluster);
-                agent.iter_mut().for_each(Agent::notice_drift);
+                hosts[at].repair_by_hand(Release::first().files, cluster);
                 "the operator pauses it, and puts the first release back by hand"
             }
             5 if cluster.is_stalled => return None,
@@ -190,10 +199,26 @@ impl Shop {
         Ok(())
     }
 
+    /// Repairs the hosts that do not work, and retries the commands that ask for it.
+    pub(super) fn repair_all(&mut self) {
+        for host in &mut self.hosts {
+            if needs_repair(host, &self.cluster) {
+                // The service must answer on the port that its probe asks.
+                let mut files = host.machine.files.clone();
+                let port = host.agent.as_ref().and_then(Agent::probed_port);
+                files.extend(port.map(|number| ("unit", Version { number, ..Version::FIRST })));
+                host.machine.bears_bad_files = true;
+                host.repair_by_hand(files, &self.cluster);
+                self.cluster.note(format_args!("-- the operator repairs {}", host.machine.name));
+            }
+            host.agent.iter_mut().filter(|agent| agent.asks_for_retry()).for_each(Agent::retry);
+        }
+    }
+
     /// Runs the command that the status of a host advises.
-    pub(super) fn follow_advice(&mut self, at: usize) -> Result<(), String> {
+    fn follow_advice(&mut self, at: usize) -> Result<(), String> {
         let Some(agent) = &mut self.hosts[at].agent else { return Ok(()) };
-        if agent.errors().iter().any(|error| error.contains("`quorate retry`")) {
+        if agent.asks_for_retry() {
             agent.retry();
             self.cluster
                 .note(format_args!("-- the operator retries {}", self.hosts[at].machine.name));

@@ -1,11 +1,16 @@
 //! What must hold at every moment. `lock release` and a restore of the store excuse a host until it
 //! is at rest again, and so does a new agent that has not seen its service work.
+//!
+//! The judge counts the hosts that really work. It also counts one whose failure no host can know
+//! of: for the seconds that the news takes, and where a probe of the whole cluster cannot tell
+//! which of the changed members has failed late.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_base::ident::HostName;
 use quorate_exchange::locks::{Claim, Table, Wait};
 
+use super::agent::Agent;
 use super::balancer::Balancer;
 use super::faults::CLAIM_LEASE;
 use super::machine::Machine;
@@ -79,8 +84,8 @@ pub(super) struct Judge {
     restarted: BTreeSet<HostName>,
     /// The hosts that have restarted `app` since all of them last worked with the same files.
     suspects: BTreeSet<HostName>,
-    /// The hosts whose probe has not passed since they have restarted `app`.
-    unproven: BTreeSet<HostName>,
+    /// The members that have worked until they lost power. With `true`, all probes passed then.
+    power_losses: BTreeMap<HostName, bool>,
     /// Whether a member has failed late in that time.
     has_late_failure: bool,
     /// Whether an operator has released a host, or restored the store, in that time.
@@ -117,6 +122,19 @@ impl Judge {
         self.absent = Durations::default();
     }
 
+    /// Call this before the faults of a second too, because one of them may end the process.
+    pub(super) fn note_late_failures(&mut self, hosts: &[Host], cluster: &Cluster) {
+        self.has_late_failure |= hosts.iter().any(|host| host.machine.has_failed_late(cluster));
+    }
+
+    /// Call this before the processes of the machine end.
+    pub(super) fn note_power_loss(&mut self, machine: &Machine, cluster: &Cluster) {
+        if machine.works("app", cluster) {
+            let is_whole = self.working.0.values().all(|seconds| *seconds > DETECTION_DELAY);
+            self.power_losses.insert(machine.name.clone(), is_whole);
+        }
+    }
+
     pub(super) fn observe(
         &mut self,
         hosts: &mut [Host],
@@ -129,16 +147,16 @@ impl Judge {
             Table::default()
         };
         self.failing_now.clear();
+        self.note_late_failures(hosts, cluster);
         for at in 0..hosts.len() {
             let Host { machine, agent } = &mut hosts[at];
             let name = &machine.name;
             let works = machine.works("app", cluster);
             let is_offered = balancer.reaches(machine) || cluster.exports.contains_key(name);
             self.absent.count(name, !works || !is_offered, cluster);
-            let is_missed = agent.as_ref().is_some_and(|agent| agent.probes_wrong_port(machine));
+            let is_missed = probes_wrong_port(machine, agent.as_ref());
             self.working.count(name, works && !is_missed, cluster);
             self.down.count(name, !works, cluster);
-            self.has_late_failure |= machine.has_failed_late(cluster);
             if cluster.shape.is_clustered {
                 self.holding.count(
                     name,
@@ -146,8 +164,8 @@ impl Judge {
                     cluster,
                 );
             }
-            if agent.as_ref().is_some_and(|agent| agent.has_proved_restart()) {
-                self.unproven.remove(name);
+            if works {
+                self.power_losses.remove(name);
             }
             let is_active = agent.is_some() && machine.pause.is_none();
             self.attended.count(name, is_active, cluster);
@@ -297,7 +315,6 @@ impl Judge {
                 self.restarts += 1;
                 self.restarted.insert(name.clone());
                 let is_suspect = !self.suspects.insert(name.clone());
-                let is_unproven = !self.unproven.insert(name.clone());
                 let was_healthy = has_worked && self.working.of(name) > 3 && !is_excused;
                 let gate = agent.as_ref().map(|agent| agent.services.gate());
                 let mut owed = machine.state.owed_refreshes.iter();
@@ -317,22 +334,11 @@ impl Judge {
                                 || self.is_unseen_failure(&other.name, name))
                     };
                     let is_up = |other: &Machine| {
-                        let is_just_dead =
-                            !other.is_powered && self.down.of(&other.name) <= NEWS_DELAY;
-                        // The table's second row: it has booted, and no change has broken it.
-                        let is_starting = other
-                            .processes
-                            .get("app")
-                            .is_some_and(|app| cluster.now < app.ready_at)
-                            && !self.unproven.contains(&other.name);
                         other.works("app", cluster)
-                            || is_starting
-                            || other.is_released
-                            || is_just_dead
+                            || self.is_unseen_death(&other.name)
                             || is_hidden(other)
                     };
-                    // The table's last row: the probe has not passed since this member's last turn.
-                    if is_enough(&is_up) || is_unproven {
+                    if is_enough(&is_up) {
                         return Ok(());
                     }
                     "takes the quorum from its service"
@@ -362,6 +368,13 @@ impl Judge {
             _ => return Ok(()),
         };
         Err(format!("{name} {violation}"))
+    }
+
+    /// Whether no host can know yet that a member has lost power. The probes show that first,
+    /// unless they fail anyway. Then only the store does.
+    fn is_unseen_death(&self, member: &HostName) -> bool {
+        let Some(was_whole) = self.power_losses.get(member) else { return false };
+        self.down.of(member) <= if *was_whole { DETECTION_DELAY } else { NEWS_DELAY }
     }
 
     /// Whether a member's agent could not report its failure before `observer` took its lock.
@@ -395,21 +408,33 @@ impl Judge {
         }
     }
 
-    /// Without faults, a good release needs a person only where the design says so.
-    pub(super) fn may_need_advice(&self, hosts: &[Host], cluster: &Cluster) -> Result<(), String> {
+    /// A good release that still waits may need a `quorate retry`, or the repair of a host. It
+    /// never needs a `lock release`.
+    pub(super) fn may_need_operator(hosts: &[Host], cluster: &Cluster) -> Result<(), String> {
         let waits = waits(hosts);
         // A release that was replaced in the middle of a turn is stopped. If another host is broken
         // meanwhile, that one may not take it, and the first may not restart to prove it.
         let table = cluster.table();
         let services = || table.standings.values().flat_map(|own| &own.services);
-        let is_stopped_beside_a_broken_host = services()
-            .any(|own| !own.is_healthy && own.is_blocked)
+        let is_stopped_beside_a_broken_host = services().any(|own| own.is_broken && own.is_blocked)
             && services().any(|own| own.is_healthy && own.stops().next().is_some());
-        let is_foreseen = cluster.shape.is_clustered
-            || is_stopped_beside_a_broken_host
-            || waits.contains("`quorate retry`");
+        let needs_repair = hosts.iter().any(|host| needs_repair(host, cluster));
+        let is_foreseen = waits.contains("`quorate retry`")
+            || (needs_repair && (cluster.shape.is_clustered || is_stopped_beside_a_broken_host));
         if is_foreseen { Ok(()) } else { Err(format!("a good release needs an operator: {waits}")) }
     }
+}
+
+fn probes_wrong_port(machine: &Machine, agent: Option<&Agent>) -> bool {
+    agent.and_then(Agent::probed_port).is_some_and(|port| machine.port() != Some(port))
+}
+
+/// Whether a host needs an operator before it can pass its probes.
+pub(super) fn needs_repair(Host { machine, agent }: &Host, cluster: &Cluster) -> bool {
+    let works = machine.works("app", cluster)
+        && (!cluster.shape.has_side || machine.works("side", cluster))
+        && !probes_wrong_port(machine, agent.as_ref());
+    !machine.is_removed && !works
 }
 
 /// Whether a host has some locks of a turn, and queues for the others.

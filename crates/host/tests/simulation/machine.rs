@@ -43,6 +43,8 @@ pub(super) struct Machine {
     pub(super) boots: u32,
     pub(super) is_powered: bool,
     pub(super) is_damaged: bool,
+    /// The operator has repaired the machine, so that its service works with any release.
+    pub(super) bears_bad_files: bool,
     pub(super) is_removed: bool,
     /// `Some(true)` is a pause with a drain.
     pub(super) pause: Option<bool>,
@@ -75,6 +77,7 @@ impl Machine {
             boots: 0,
             is_powered: false,
             is_damaged: false,
+            bears_bad_files: false,
             is_removed: false,
             pause: None,
             state: StateDirectory::default(),
@@ -130,7 +133,8 @@ impl Machine {
     }
 
     pub(super) fn has_failed_late(&self, cluster: &Cluster) -> bool {
-        self.processes.get("app").is_some_and(|app| app.has_failed_late(cluster))
+        !self.bears_bad_files
+            && self.processes.get("app").is_some_and(|app| app.has_failed_late(cluster))
     }
 
     pub(super) fn works(&self, service: &str, cluster: &Cluster) -> bool {
@@ -139,7 +143,7 @@ impl Machine {
         let is_fine = !process.files.values().any(is_bad) && !process.has_failed_late(cluster);
         let has_database = service == "side"
             || (!cluster.is_database_down && process.database == cluster.database);
-        is_fine
+        (is_fine || self.bears_bad_files)
             && has_database
             && !process.is_hung
             && !self.is_damaged

@@ -12,6 +12,7 @@ mod deploys;
 mod faults;
 mod judge;
 mod machine;
+mod records;
 mod scenarios;
 mod site;
 mod store;
@@ -163,13 +164,18 @@ impl Shop {
 
     fn run(&mut self) -> Result<(), String> {
         let mut last_release = None;
+        let mut next_visit = FAULTS_END + 340;
         for now in 0..END {
             self.cluster.now = now;
+            self.judge.note_late_failures(&self.hosts, &self.cluster);
             self.cluster.is_at_risk = (FAULTS_BEGIN..FAULTS_END).contains(&now);
             if self.cluster.is_at_risk {
                 self.suffer();
             } else if now == FAULTS_END {
                 last_release = Some(self.recover());
+            } else if now % 20 == 10 {
+                // The operator resumes the hosts that were repaired by hand.
+                self.hosts.iter_mut().for_each(|host| host.machine.pause = None);
             }
             self.pass_second()?;
 
@@ -180,14 +186,14 @@ impl Shop {
                 return Ok(());
             }
             // The operator repeats the command that a waiting host has stopped. A good release
-            // should need no more, but for the exceptions that the judge knows.
+            // should need no more, but for the repairs that the judge allows.
             if now % 20 != 0 {
                 continue;
             }
-            if now > FAULTS_END + 300 && now % 60 == 0 {
-                self.judge.may_need_advice(&self.hosts, &self.cluster)?;
-                let at = self.dice.index(self.hosts.len());
-                self.follow_advice(at)?;
+            if now >= next_visit {
+                next_visit = now + 120;
+                Judge::may_need_operator(&self.hosts, &self.cluster)?;
+                self.repair_all();
             }
             self.deployer.deploy(release.clone(), &mut self.dice, &mut self.cluster);
         }
@@ -262,26 +268,40 @@ fn asked(variable: &str) -> Option<u64> {
     Some(std::env::var(variable).ok()?.parse().expect("a number"))
 }
 
+/// Fails with all seeds that the judge rejects, by kind. Returns how many restarts and writes of a
+/// bad release it has seen.
+fn try_seeds(seeds: &[u64]) -> (u64, u64) {
+    let (mut restarts, mut bad_writes) = (0, 0);
+    let mut kinds: BTreeMap<String, Vec<u64>> = BTreeMap::new();
+    for &seed in seeds {
+        let mut shop = Shop::new(seed, (seeds.len() == 1).then(String::new));
+        let result = shop.run();
+        print!("{}", shop.cluster.trace.take().unwrap_or_default());
+        if let Err(violation) = result {
+            println!("QUORATE_SEED={seed}: at {} s, {violation}", shop.cluster.now);
+            let kind = violation.split([':', '{']).next().unwrap_or_default();
+            kinds.entry(kind.replace(char::is_numeric, "")).or_default().push(seed);
+        }
+        restarts += shop.judge.restarts;
+        bad_writes += shop.judge.bad_writes;
+    }
+    println!("{} seeds, {restarts} restarts, {bad_writes} writes of a bad release", seeds.len());
+    assert!(kinds.is_empty(), "{kinds:?}");
+    (restarts, bad_writes)
+}
+
 // tier: repeat with QUORATE_SEEDS=1000
 #[test]
 fn bad_release_stays_stopped_whatever_the_operator_does() {
     let first = asked("QUORATE_SEED");
     let count = asked("QUORATE_SEEDS").unwrap_or(if first.is_some() { 1 } else { SEEDS });
-    let mut restarts = 0;
-    let mut bad_writes = 0;
-    let mut violations = Vec::new();
-    for seed in (first.unwrap_or_else(dice::seed_offset)..).take(count as usize) {
-        let mut shop = Shop::new(seed, (count == 1).then(String::new));
-        let result = shop.run();
-        print!("{}", shop.cluster.trace.take().unwrap_or_default());
-        if let Err(violation) = result {
-            violations.push(format!("QUORATE_SEED={seed}: at {} s, {violation}", shop.cluster.now));
-            assert!(violations.len() < 20, "{}", violations.join("\n"));
-        }
-        restarts += shop.judge.restarts;
-        bad_writes += shop.judge.bad_writes;
-    }
-    println!("{count} seeds, {restarts} restarts, {bad_writes} writes of a bad release");
-    assert!(violations.is_empty(), "{}", violations.join("\n"));
+    let first = first.unwrap_or_else(dice::seed_offset);
+    let (restarts, bad_writes) = try_seeds(&Vec::from_iter(first..first + count));
     assert!(count < SEEDS || (restarts > 4 * count && bad_writes > count / 2), "little happens");
+}
+
+/// Each of these has once shown a fault in the rules of turns, or in the judge.
+#[test]
+fn seeds_that_have_failed_pass() {
+    try_seeds(&[21, 53, 68, 188, 215, 227, 272, 481, 497, 1947, 2954, 4029, 6243, 10447, 12303]);
 }

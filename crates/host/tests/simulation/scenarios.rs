@@ -2,9 +2,9 @@
 
 use dice::Dice;
 
-use super::Shop;
 use super::agent::Agent;
 use super::site::{Quality, Release, Shape};
+use super::{Host, Shop};
 
 /// Enough seconds for the turns of all hosts, even if they fail.
 const LONG_ENOUGH: u64 = 90;
@@ -56,6 +56,13 @@ impl Shop {
         (0..self.hosts.len()).filter(|at| self.runs(*at, release)).count()
     }
 
+    fn cut_power(&mut self, at: usize) {
+        let Host { machine, agent } = &mut self.hosts[at];
+        *agent = None;
+        machine.is_powered = false;
+        machine.processes.clear();
+    }
+
     fn restart_agent(&mut self, at: usize) {
         self.hosts[at].agent = Some(Agent::start(&mut self.hosts[at].machine));
     }
@@ -65,9 +72,7 @@ impl Shop {
 fn dead_host_holds_back_the_rest_of_a_majority() {
     for is_clustered in [false, true] {
         let mut shop = Shop::settled(Shape { is_clustered, ..Shape::default() });
-        shop.hosts[2].agent = None;
-        shop.hosts[2].machine.is_powered = false;
-        shop.hosts[2].machine.processes.clear();
+        shop.cut_power(2);
         shop.pass(20);
 
         let release = shop.deploy_unit(Quality::Good);
@@ -79,6 +84,31 @@ fn dead_host_holds_back_the_rest_of_a_majority() {
         shop.pass(LONG_ENOUGH);
         assert_eq!(shop.count_running(&release), 3);
     }
+}
+
+#[test]
+fn failing_member_waits_until_a_dead_one_would_be_offline() {
+    let mut shop = Shop::settled(Shape { is_clustered: true, ..Shape::default() });
+    shop.cut_power(2);
+    shop.pass(3);
+    let release = shop.deploy_unit(Quality::Good);
+    shop.pass(LONG_ENOUGH);
+    assert_eq!(shop.count_running(&release), 0);
+}
+
+#[test]
+fn broken_member_gets_its_fix_although_another_dies_later() {
+    let mut shop = Shop::settled(Shape { is_clustered: true, ..Shape::default() });
+    let bad = shop.deploy_unit(Quality::Bad);
+    let broken = shop.pass_until(|shop, at| shop.runs(at, &bad));
+    shop.pass(LONG_ENOUGH);
+    shop.cut_power((broken + 1) % 3);
+    shop.pass(20);
+
+    let fix = shop.deploy_unit(Quality::Good);
+    shop.pass(LONG_ENOUGH);
+    assert!(shop.runs(broken, &fix));
+    assert_eq!(shop.count_running(&fix), 1);
 }
 
 #[test]

@@ -15,11 +15,14 @@ use quorate_exchange::desired::{Input, Overrides, Planner};
 use quorate_exchange::exchange::collector::{KeptTemplates, KnownExports};
 use quorate_exchange::exchange::{Address, Content, Export};
 use quorate_exchange::gate::backends::{self, Backends};
-use quorate_resources::graph::Graph;
+use quorate_resources::graph::{Graph, Program};
 use quorate_template::matching::ThisHost;
 
 /// In seconds.
 pub(super) const PROBE_TIMEOUT: u64 = 12;
+
+/// How many compiled sites a run of many seeds keeps in memory.
+const CACHE_MAX: usize = 20_000;
 
 const DATABASE_RULE: &str = "\
 collect:
@@ -234,6 +237,9 @@ pub(super) fn compile(
 
     let text = text(shape, release, host);
     CACHE.with_borrow_mut(|cache| {
+        if cache.len() > CACHE_MAX {
+            cache.clear();
+        }
         let entry = cache.entry((text.clone(), host.clone(), database, format!("{templates:?}")));
         entry.or_insert_with(|| Rc::new(compile_text(&text, host, database, templates))).clone()
     })
@@ -245,8 +251,13 @@ fn compile_text(
     database: usize,
     templates: &KeptTemplates,
 ) -> HostProgram {
-    let (program, mistakes) = quorate_site::yaml::parse(text);
-    let program = Arc::new(program.unwrap_or_else(|| panic!("{text}{mistakes:?}")));
+    thread_local!(static PROGRAMS: RefCell<BTreeMap<String, Arc<Program>>> = RefCell::default());
+    let parse = || {
+        let (program, mistakes) = quorate_site::yaml::parse(text);
+        Arc::new(program.unwrap_or_else(|| panic!("{text}{mistakes:?}")))
+    };
+    let program =
+        PROGRAMS.with_borrow_mut(|all| all.entry(text.to_owned()).or_insert_with(parse).clone());
     let me = ThisHost::new(host.clone());
     let exports = [export(&HostName::parse("db").expect("a host name"), "db", database)];
     let site = Arc::default();
