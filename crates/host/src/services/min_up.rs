@@ -30,8 +30,8 @@ pub(super) struct Outages {
     doubt_ends: Option<Duration>,
     /// Since when no other host explains the failure.
     alone_since: Option<Duration>,
-    /// For each other host that is not healthy, the latest time at which it can have gone down.
-    others: BTreeMap<HostName, Duration>,
+    /// For each other host that is not healthy, its state, and when it can last have gone down.
+    others: BTreeMap<HostName, (PeerState, Duration)>,
 }
 
 impl Outages {
@@ -79,11 +79,15 @@ impl TrackedService {
             return;
         };
         let mut others = BTreeMap::new();
-        for (&name, _) in states.iter().filter(|(_, state)| **state != PeerState::Healthy) {
-            // A host counts as down for its whole turn, and may stop its service at any time in it.
-            let known = before.others.get(name).filter(|_| !peers.is_turn_of(name));
-            others.insert(name.clone(), known.copied().unwrap_or(now));
+        for (&name, &state) in states.iter().filter(|(_, state)| **state != PeerState::Healthy) {
+            // A host may stop its service at any time in its turn, or may have done so unseen.
+            let is_known = |(old, _): &&(PeerState, Duration)| {
+                !peers.is_turn_of(name) && (*old == state || *old != PeerState::Offline)
+            };
+            let known = before.others.get(name).filter(is_known);
+            others.insert(name.clone(), (state, known.map_or(now, |(_, down_at)| *down_at)));
         }
+        let is_any_absent = states.values().any(|state| *state <= PeerState::Away);
         // A change is to blame if another host passes the probe, or if all of them run.
         let is_blamed = if states.values().any(|state| *state == PeerState::Healthy) {
             self.has_tried_change() || self.record.probation.is_some()
@@ -99,23 +103,21 @@ impl TrackedService {
         let doubt_ends =
             before.failing_since.map_or(Some(now + OFFLINE_DELAY), |_| before.doubt_ends);
         self.outages.doubt_ends = doubt_ends.filter(|end| now < *end && !is_certain);
-        let is_alone = is_certain || is_blamed || !self.fails_with_peer(PeerState::Healthy, host);
+        let is_alone = is_certain || is_blamed || !self.fails_with_peer(PeerState::Healthy);
         self.outages.alone_since = is_alone.then(|| alone_since.unwrap_or(now));
-        // The change may only seem to have failed, because another host has died meanwhile.
-        if !is_alone && self.is_broken(host) && self.fails_with_peer(PeerState::Offline, host) {
+        // The change may only seem to have failed, because another host has gone down meanwhile.
+        let is_excused = self.fails_with_peer(PeerState::Offline)
+            || (self.record.must_stay_healthy && is_any_absent);
+        if !is_alone && is_excused && self.is_broken(host) {
             self.note_may_be_intact();
         }
     }
 
     /// Whether the probe has failed ever since another host went down that is at most `state` now.
-    pub(super) fn fails_with_peer(&self, state: PeerState, host: HostView<'_>) -> bool {
-        let (Some(since), Some(states)) = (self.outages.failing_since, self.peer_states(host))
-        else {
-            return true;
-        };
-        self.outages.others.iter().any(|(name, down_at)| {
-            states.get(name).is_some_and(|own| *own <= state)
-                && since <= down_at.saturating_add(self.service.probe_delay)
+    pub(super) fn fails_with_peer(&self, state: PeerState) -> bool {
+        let Some(since) = self.outages.failing_since else { return true };
+        self.outages.others.values().any(|(own, down_at)| {
+            *own <= state && since <= down_at.saturating_add(self.service.probe_delay)
         })
     }
 

@@ -186,7 +186,7 @@ impl TrackedService {
         let condition = self.condition(host);
         // The probe of an export with `while` tests this host alone.
         let fails_with_peer =
-            || self.exports().is_empty() && self.fails_with_peer(PeerState::Broken, host);
+            || self.exports().is_empty() && self.fails_with_peer(PeerState::Broken);
         let before = probation.suspicion;
         let mut effect = None;
         let suspicion = match (condition, before) {

@@ -301,6 +301,13 @@ impl Judge {
                 "begins a turn without the lock of its migration"
             }
             Deed::Writes { version, .. } if version.quality > Quality::Slow && !is_excused => {
+                // A change is no longer stopped once it works on the host that it had broken.
+                let bears_it = |other: &Machine| {
+                    other.bears_bad_files && self.written.contains(&(other.name.clone(), version))
+                };
+                if others().any(bears_it) {
+                    return Ok(());
+                }
                 // While no probe passes, the failure of a late version may be that of this host.
                 let is_any_healthy = !cluster.shape.is_clustered
                     && all.iter().any(|host| self.absent.of(&host.machine.name) == 0);

@@ -303,5 +303,5 @@ fn bad_release_stays_stopped_whatever_the_operator_does() {
 /// Each of these has once shown a fault in the rules of turns, or in the judge.
 #[test]
 fn seeds_that_have_failed_pass() {
-    try_seeds(&[21, 53, 68, 188, 215, 227, 272, 481, 497, 1947, 2954, 4029, 6243, 10447, 12303]);
+    try_seeds(&[21, 53, 68, 188, 215, 227, 272, 481, 1947, 2954, 4029, 6243, 7779, 12303, 14035]);
 }
