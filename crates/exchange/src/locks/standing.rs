@@ -138,3 +138,15 @@ pub(super) fn decode(bytes: &[u8]) -> HostStanding {
         .map(|record| record.services)
         .unwrap_or_default()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_sample_says_why_a_member_is_down() {
+        let services = decode(include_bytes!("../../../../tests/compat/standing-1-members.json"));
+        let states = services.iter().map(|own| (own.counts(), own.only_fails_probe, own.is_broken));
+        assert_eq!(Vec::from_iter(states), [(true, true, false), (true, false, true)]);
+    }
+}

@@ -91,6 +91,10 @@ impl TrackedService {
     /// The change that the next turn would try. The one with which the host has last worked needs
     /// no trial, and nothing stops it.
     pub(super) fn next_trial(&self, host: HostView<'_>) -> Option<FailedChange> {
+        // A host that stops its service leaves it, and keeps no standing in which to note a trial.
+        if self.service.stays_stopped {
+            return None;
+        }
         let change = self.record.new_change()?;
         let was_healthy = self.service.is_command
             || self.may_be_healthy(host)

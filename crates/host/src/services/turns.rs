@@ -38,7 +38,7 @@ use quorate_exchange::exchange::collector::KeptTemplates;
 use quorate_exchange::gate::backends::Backends;
 use quorate_exchange::locks::{HostStanding, Names, ServiceStanding, Wait};
 use quorate_exchange::turns::TurnReport;
-use quorate_resources::engine::Engine;
+use quorate_resources::engine::{Engine, State};
 use quorate_resources::graph::Graph;
 
 /// How many other hosts a report names. Every waiting deploy reads all reports.
@@ -362,10 +362,15 @@ impl Turns {
 
     fn open_turns(&mut self, now: Duration, gate: &Gate, host: HostView<'_>) -> Vec<TurnEffect> {
         let rules = self.rules(now, host);
+        // A part whose check is still running would make its change only after the later parts.
+        let is_running = |part: &ResourceId| host.engine.state_of(part) == Some(State::Running);
+        let is_ready = |member: &TrackedService| {
+            gate.is_open(&member.subject()) && !member.guarded().iter().any(is_running)
+        };
         let mut opening = Vec::new();
         for tracked in self.wanting() {
             let TurnPlan { members, has_change, obstacle } = rules.plan(tracked);
-            if obstacle.is_none() && members.iter().all(|member| gate.is_open(&member.subject())) {
+            if obstacle.is_none() && members.iter().all(|member| is_ready(member)) {
                 opening.extend(members.iter().map(|member| (member.id.clone(), has_change)));
             }
         }
