@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
+use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
 use super::runs::{AsyncRun, RunEnd};
@@ -65,25 +66,41 @@ async fn run_in_order(edits: Vec<WaitingEdit>) -> Vec<RunEnd> {
     ended
 }
 
-async fn run_together(mut runs: Vec<AsyncRun>) -> Vec<RunEnd> {
-    if runs.len() > 1 {
-        let group = Arc::new(EditGroup::default());
-        let mut attempts = Vec::with_capacity(runs.len());
-        for run in &mut runs {
-            run.context.edits = Some(group.clone());
-            attempts.push(run.attempt().await);
-            run.context.edits = None;
-        }
-        if task::spawn_blocking(move || group.write()).await.unwrap_or(false) {
-            return runs.into_iter().zip(attempts).map(|(run, it)| run.finish(it)).collect();
+async fn run_together(runs: Vec<AsyncRun>) -> Vec<RunEnd> {
+    let mut alone = runs;
+    if alone.len() > 1 {
+        let attempts = task::spawn_blocking(|| Handle::current().block_on(try_group(alone)));
+        match attempts.await {
+            Ok(Ok(ended)) => return ended,
+            Ok(Err(runs)) => alone = runs,
+            // Only the end of the agent cancels that task.
+            Err(_) => return Vec::new(),
         }
     }
 
-    let mut ended = Vec::with_capacity(runs.len());
-    for run in runs {
-        // The attempt in the group has replaced nothing after all.
-        run.context.outbox.take_all();
+    let mut ended = Vec::with_capacity(alone.len());
+    for run in alone {
         ended.push(run.run().await);
     }
     ended
+}
+
+/// Gives the runs back if their results do not count. This blocks.
+async fn try_group(mut runs: Vec<AsyncRun>) -> Result<Vec<RunEnd>, Vec<AsyncRun>> {
+    let group = Arc::new(EditGroup::default());
+    let mut attempts = Vec::with_capacity(runs.len());
+    for run in &mut runs {
+        run.context.edits = Some(group.clone());
+        attempts.push(run.attempt().await);
+        run.context.edits = None;
+    }
+    if group.write() {
+        return Ok(runs.into_iter().zip(attempts).map(|(run, it)| run.finish(it)).collect());
+    }
+
+    // The attempts have replaced nothing after all.
+    for run in &runs {
+        run.context.outbox.take_all();
+    }
+    Err(runs)
 }

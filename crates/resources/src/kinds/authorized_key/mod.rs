@@ -24,7 +24,6 @@ use crate::kind::{
     Aspect, Conduct, Context, FieldDef, FieldError, Harm, Hints, Kind, KindPaths, Name, Outcome,
     Pace, Power, Relations, Resource, Stake, Watch, needs_root,
 };
-use crate::machine::atomic_write::blocking;
 use crate::machine::confine::ConfinedPath;
 use crate::machine::obstacle::OTHER_WRITER;
 use quorate_base::ident::ResourceId;
@@ -297,8 +296,7 @@ impl Resource for AuthorizedKey {
 
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
         let wanted = self.wanted.clone();
-        let cx = cx.clone();
-        blocking(move || wanted.converge(&cx)).await
+        edit::run(cx, move |cx| wanted.converge(cx)).await
     }
 }
 

@@ -20,7 +20,9 @@ use super::file::{Mode, privacy};
 use super::lines;
 use crate::kind::{COPY_BYTES_MAX, Context, Outcome, Preview, Replaced, Validation, Watch};
 use crate::ledger::{Effect, Job, Notes, Part, Reverted, Swapped, digest};
-use crate::machine::atomic_write::{NewFile, explain, open_in, reason, replace_in, unlinked};
+use crate::machine::atomic_write::{
+    NewFile, blocking, explain, open_in, reason, replace_in, unlinked,
+};
 use crate::machine::confine::ConfinedPath;
 use crate::machine::directory::{LINKS_MAX, OpenDirectory, led_to, link_at, missing};
 use crate::machine::{line_end, path_lock};
@@ -83,6 +85,18 @@ impl Location for ConfinedPath<'_> {
         let (path, within) = (self.path.to_owned(), self.within.map(Path::to_owned));
         Box::new(move |draft| draft.write(&ConfinedPath { path: &path, within: within.as_deref() }))
     }
+}
+
+/// Does the blocking work of an edit. A group has a thread of its own already.
+pub(super) async fn run(
+    cx: &Context,
+    work: impl FnOnce(&Context) -> Result<Outcome, String> + Send + 'static,
+) -> Result<Outcome, String> {
+    if cx.edits.is_some() {
+        return work(cx);
+    }
+    let cx = cx.clone();
+    blocking(move || work(&cx)).await
 }
 
 /// Changes a file as `plan` says, unless this is a dry run. `plan` gets the content of the file,

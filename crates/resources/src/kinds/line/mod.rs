@@ -22,7 +22,6 @@ use crate::kind::{
     Aspect, Conduct, Consents, Context, FieldDef, FieldError, Harm, Hints, Kind, KindPaths,
     Outcome, Pace, Power, Resource, Watch, str_field,
 };
-use crate::machine::atomic_write::blocking;
 use crate::machine::obstacle::OTHER_WRITER;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
@@ -192,10 +191,9 @@ impl Resource for Line {
         if wanted.has_pattern() {
             wanted.other_blocks = self.other_blocks(cx);
         }
-        let cx = cx.clone();
-        blocking(move || {
+        edit::run(cx, move |cx| {
             let plan = |old: &[u8]| wanted.plan(old).map_err(|refusal| refusal.to_string());
-            edit::content_part(&path, is_private, &cx, plan, |notes, old, new| {
+            edit::content_part(&path, is_private, cx, plan, |notes, old, new| {
                 wanted.note(notes, old, new)
             })
         })

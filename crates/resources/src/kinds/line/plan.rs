@@ -91,11 +91,6 @@ impl Wanted {
         }
 
         let (mark, body) = split_mark(old);
-        // One of many lines in a file must not cost a look at each of the others.
-        if is_plain && self.present && !self.lines[0].is_empty() && !self.trim {
-            return Ok(self.append_unless_present(old, body));
-        }
-
         let lines = lines::of(body);
         let mut splices = self.splices(&lines)?;
         splices.retain(|splice| !splice.is_done(&lines));
@@ -117,19 +112,6 @@ impl Wanted {
         }
         content.extend(lines[copied..].concat());
         Ok(Some(Edit { content: [mark, &content].concat(), step }))
-    }
-
-    fn append_unless_present(&self, old: &[u8], body: &[u8]) -> Option<Edit> {
-        let own = self.lines[0].as_bytes();
-        let is_whole_line = |at: usize| {
-            matches!(body[..at], [] | [.., b'\n'])
-                && matches!(body[at + own.len()..], [] | [b'\r'] | [b'\n', ..] | [b'\r', b'\n', ..])
-        };
-        if memchr::memmem::find_iter(body, own).any(is_whole_line) {
-            return None;
-        }
-        let content = [old, line_end::missing(body), own, line_end::of(body)].concat();
-        Some(Edit { content, step: "line added" })
     }
 
     fn step(&self, splice: &Splice) -> &'static str {

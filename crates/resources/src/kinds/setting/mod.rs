@@ -16,7 +16,6 @@ use std::sync::Arc;
 use async_trait::async_trait;
 
 use self::ini::{DIALECTS, Dialect, ParseCache, Surroundings, Symptoms};
-use crate::machine::atomic_write::blocking;
 
 use super::edit::{self, Edit, Plan};
 use super::file::clean;
@@ -362,11 +361,10 @@ impl Resource for Setting {
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
         let parses = cx.edits.as_ref().map(|group| group.parses.clone()).unwrap_or_default();
         let setting = Setting { parses, ..self.clone() };
-        let cx = cx.clone();
-        blocking(move || {
-            let around = disk::Disk { cx: &cx, own: &setting.path };
+        edit::run(cx, move |cx| {
+            let around = disk::Disk { cx, own: &setting.path };
             let plan = |old: &[u8]| setting.plan(old, &around);
-            edit::content_part(&setting.path, setting.is_private, &cx, plan, |notes, old, new| {
+            edit::content_part(&setting.path, setting.is_private, cx, plan, |notes, old, new| {
                 setting.note(notes, old, new)
             })
         })

@@ -17,10 +17,13 @@ self_cell::self_cell!(
     }
 );
 
+/// The newest value comes first.
+type Recent<T> = Mutex<Vec<Arc<T>>>;
+
 #[derive(Default)]
 pub(crate) struct ParseCache {
-    symptoms: Mutex<Vec<Arc<(Vec<u8>, Symptoms)>>>,
-    documents: Mutex<Vec<Arc<Parsed>>>,
+    symptoms: Recent<(Vec<u8>, Symptoms)>,
+    documents: Recent<Parsed>,
 }
 
 impl std::fmt::Debug for ParseCache {
@@ -41,13 +44,16 @@ impl ParseCache {
             let document = known.borrow_dependent();
             std::ptr::eq(document.dialect, dialect) && document.bytes == content
         };
-        let make = || Parsed::new(content.to_vec(), |bytes| Document::parse(bytes, dialect));
+        let make = || {
+            let style = dialect.separator.or_else(|| self.symptoms(content).style);
+            Parsed::new(content.to_vec(), |bytes| Document::with_style(bytes, dialect, style))
+        };
         find_or_add(&self.documents, fits, make)
     }
 }
 
 fn find_or_add<T>(
-    recent: &Mutex<Vec<Arc<T>>>,
+    recent: &Recent<T>,
     fits: impl Fn(&T) -> bool,
     make: impl FnOnce() -> T,
 ) -> Arc<T> {

@@ -1,6 +1,5 @@
 //! The table of dialects, and the choice of one for a file.
 
-use std::collections::HashSet;
 use std::path::Path;
 
 use super::document::{Separator, style_of};
@@ -277,7 +276,7 @@ pub(crate) static DIALECTS: [Dialect; DIALECT_COUNT] = [
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Symptoms {
     /// `None` if the file has only comments.
-    style: Option<Separator>,
+    pub(super) style: Option<Separator>,
     has_headers: bool,
     has_variables: bool,
     has_only_quoted_variables: bool,
@@ -297,8 +296,9 @@ impl Symptoms {
         let variables = lines.iter().filter(|line| assignment(line.as_bytes()).is_some()).count();
         let has_quotes = lines.iter().any(|line| line.contains("=\"") || line.contains("='"));
         let words = lines.iter().filter_map(|line| line.split([' ', '\t', '=']).next());
-        let words = HashSet::<_>::from_iter(words.map(str::to_ascii_lowercase));
-        let is_marked = |dialect: &Dialect| dialect.marks.iter().any(|mark| words.contains(*mark));
+        let words = Vec::from_iter(words);
+        let is_used = |mark: &&str| words.iter().any(|word| word.eq_ignore_ascii_case(mark));
+        let is_marked = |dialect: &Dialect| dialect.marks.iter().any(is_used);
         Symptoms {
             style: (!lines.is_empty()).then(|| style_of(content)),
             has_headers: lines.iter().filter(|line| !line.starts_with("[ ")).any(is_header),

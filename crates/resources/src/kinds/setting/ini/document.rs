@@ -358,7 +358,16 @@ pub(super) struct Document<'a> {
 
 impl<'a> Document<'a> {
     pub(super) fn parse(bytes: &'a [u8], dialect: &'a Dialect) -> Self {
-        let style = dialect.separator.unwrap_or_else(|| style_of(bytes));
+        Document::with_style(bytes, dialect, dialect.separator)
+    }
+
+    /// Without a `style`, the lines decide.
+    pub(super) fn with_style(
+        bytes: &'a [u8],
+        dialect: &'a Dialect,
+        style: Option<Separator>,
+    ) -> Self {
+        let style = style.unwrap_or_else(|| style_of(bytes));
         let mut lines: Vec<Line<'a>> = Vec::new();
         let mut start = 0;
         let mut number = 1;
