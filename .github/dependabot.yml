@@ -11,10 +11,12 @@ updates:
       default-days: 7
     allow:
       - dependency-type: all
-    # Cargo.toml pins these two.
+    # Cargo.toml pins these.
     ignore:
       - dependency-name: idna_adapter
       - dependency-name: minijinja
+      - dependency-name: saphyr-parser
+        versions: [">= 0.6"]
     groups:
       crates:
         update-types: [minor, patch]

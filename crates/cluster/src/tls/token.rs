@@ -248,10 +248,9 @@ pub enum JoinRefusal {
     },
     /// The name or address belongs to another host.
     #[error(
-        "the address `{}` is already used by {owner}; give {host} an address of its own, or allow \
-         sharing with `quorate cluster token --shared {}`",
-        shown(name),
-        shown(name)
+        "the address `{address}` is already used by {owner}; give {host} an address of its own, or \
+         allow sharing with `quorate cluster token --shared {address}`",
+        address = shown(name)
     )]
     OfOther {
         /// The DNS name or address that was requested for the certificate.

@@ -132,7 +132,7 @@ impl Source {
                 found.extend(text.template.reads.iter().filter_map(|read| {
                     let name = read.keys.first().filter(|name| names.contains(name))?;
                     let rest = text.template.texts.rest(read);
-                    let written = Some(read.written()).filter(|_| read.root == "vars")?;
+                    let written = (read.root == "vars").then(|| read.written())?;
                     let rest = rest.strip_prefix(&written)?.trim_start().strip_prefix("}}")?;
                     rest.lines()
                         .next()

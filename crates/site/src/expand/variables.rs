@@ -325,7 +325,7 @@ impl Source {
             let is_certain =
                 is_direct && role.is_none() && !variable.is_inherited && own_changes.is_none();
             // The role reports its own default.
-            let default = Some(&variable.default).filter(|_| !variable.is_inherited);
+            let default = (!variable.is_inherited).then_some(&variable.default);
             let others = own_changes.into_iter().flatten().filter_map(|it| it.definition());
             for definition in default.into_iter().chain(others) {
                 let reads = definition.reads().into_iter();

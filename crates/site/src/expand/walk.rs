@@ -447,7 +447,7 @@ impl Walk<'_> {
                     |made: &Made| matches!(made, Made::Resource(spec) if spec.is_stand_in());
                 let is_good = error.is_none() && !new.items.iter().any(|item| waits(&item.made));
                 let new = Arc::new(new);
-                (new.clone(), Some(new).filter(|_| is_good && host.private.is_some()))
+                (new.clone(), (is_good && host.private.is_some()).then_some(new))
             }
         };
         *entry = Some(Entry { inputs, result: result.clone(), good });

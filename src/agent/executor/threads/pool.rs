@@ -270,14 +270,10 @@ impl<T: Send + 'static, S> Shared<T, S> {
         }
         let shared = self.clone();
         let thread = std::thread::Builder::new().name("quorate-files".to_owned());
-        match thread.spawn(move || shared.work()) {
-            Ok(_runs) => {
-                state.threads += 1;
-                state.idle += 1;
-            }
-            // If no thread can be started, the existing threads run the jobs later.
-            Err(error) => return Err(error),
-        }
+        // If no thread can be started, the existing threads run the jobs later.
+        thread.spawn(move || shared.work())?;
+        state.threads += 1;
+        state.idle += 1;
         Ok(())
     }
 

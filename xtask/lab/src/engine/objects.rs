@@ -340,10 +340,10 @@ async fn kill(docker: &Docker, id: &str) -> Result<(), bollard::errors::Error> {
 }
 
 /// Counts it as success if the container is in the requested state already.
-fn unless_already(done: Result<(), bollard::errors::Error>) -> Answer<()> {
+fn unless_already<T>(done: Result<T, bollard::errors::Error>) -> Answer<()> {
     match done.map_err(EngineError::from) {
         Err(failure) if failure.trouble == Trouble::Already => Ok(()),
-        other => other,
+        other => other.map(drop),
     }
 }
 
@@ -372,7 +372,8 @@ fn container(listed: models::ContainerSummary) -> Container {
             Some(Listed::CREATED) => State::Created,
             Some(Listed::RUNNING) => State::Running,
             Some(Listed::PAUSED) => State::Paused,
-            Some(Listed::EXITED | Listed::DEAD) => State::Exited,
+            // A killed container is `stopped` until Podman has cleaned up after it.
+            Some(Listed::EXITED | Listed::DEAD | Listed::STOPPED) => State::Exited,
             _ => State::Other,
         },
         created: listed.created.unwrap_or_default(),

@@ -36,7 +36,7 @@ pub(super) async fn controllers(socket: &Path, limit: Duration) -> Answer<Vec<St
 }
 
 /// Reads a list of containers, or the details of one, although it has a state that only Podman
-/// knows. For example, a killed container is `stopped` until Podman has cleaned up after it.
+/// knows.
 pub(super) fn with_docker_states<T: DeserializeOwned>(
     answer: Result<T, Error>,
 ) -> Result<T, Error> {
@@ -48,7 +48,6 @@ pub(super) fn with_docker_states<T: DeserializeOwned>(
     };
     for state in states {
         *state = match state.as_str() {
-            Some("stopped") => "exited".into(),
             Some("configured" | "initialized") => "created".into(),
             Some("unknown") => Value::Null,
             _ => continue,
@@ -70,11 +69,12 @@ mod tests {
     }
 
     #[test]
-    fn killed_container_counts_as_exited() {
-        let list: Vec<ContainerSummary> = read(r#"[{"State": "stopped"}, {"State": "running"}]"#);
+    fn initialized_container_counts_as_created() {
+        let list: Vec<ContainerSummary> =
+            read(r#"[{"State": "initialized"}, {"State": "running"}]"#);
         let states = Vec::from_iter(list.iter().map(|item| item.state.unwrap().to_string()));
-        assert_eq!(states, ["exited", "running"]);
-        let details: ContainerInspectResponse = read(r#"{"State": {"Status": "stopped"}}"#);
-        assert_eq!(details.state.unwrap().status.unwrap().to_string(), "exited");
+        assert_eq!(states, ["created", "running"]);
+        let details: ContainerInspectResponse = read(r#"{"State": {"Status": "initialized"}}"#);
+        assert_eq!(details.state.unwrap().status.unwrap().to_string(), "created");
     }
 }

@@ -35,9 +35,12 @@ impl Certificates {
         let mut own = CertificateParams::new(Vec::<String>::new())?;
         own.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         own.distinguished_name.push(DnType::CommonName, "bench");
-        let issuer = CertifiedIssuer::self_signed(own, KeyPair::generate()?)?;
+        let issuer = CertifiedIssuer::self_signed(
+            own,
+            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?,
+        )?;
         let params = CertificateParams::new(vec!["127.0.0.1".to_owned(), "localhost".to_owned()])?;
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let cert = params.signed_by(&key, &issuer)?;
         let files = Certificates::in_folder(folder);
         for (file, text) in [

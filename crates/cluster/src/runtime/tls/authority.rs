@@ -14,6 +14,9 @@ use crate::tls::succession::CONFIRMED;
 use crate::tls::token::digest;
 use crate::tls::{Secret, names};
 
+/// Hosts send their public keys without an algorithm, so all versions must use the same one.
+const ALGORITHM: &SignatureAlgorithm = &PKCS_ECDSA_P256_SHA256;
+
 /// A certificate authority (CA) whose key is on this host.
 pub(super) struct Authority {
     issuer: Issuer<'static, KeyPair>,
@@ -23,7 +26,7 @@ pub(super) struct Authority {
 
 /// Creates a new CA. Returns its certificate and key in PEM form.
 pub(super) fn make(now: u64) -> Result<(String, Secret), String> {
-    let key = KeyPair::generate().map_err(|why| why.to_string())?;
+    let key = KeyPair::generate_for(ALGORITHM).map_err(|why| why.to_string())?;
     let mut params = params(&key).map_err(|why| why.to_string())?;
     limit(&mut params, Validity::of_authority(now));
     let certificate = params.self_signed(&key).map_err(|why| why.to_string())?;
@@ -32,7 +35,7 @@ pub(super) fn make(now: u64) -> Result<(String, Secret), String> {
 
 /// Creates a new key for a host, in PEM form.
 pub(super) fn key() -> Result<Secret, String> {
-    let key = KeyPair::generate().map_err(|why| why.to_string())?;
+    let key = KeyPair::generate_for(ALGORITHM).map_err(|why| why.to_string())?;
     Ok(Secret::new(key.serialize_pem()))
 }
 
@@ -160,7 +163,7 @@ impl PublicKeyData for PublicKey<'_> {
     }
 
     fn algorithm(&self) -> &'static SignatureAlgorithm {
-        &PKCS_ECDSA_P256_SHA256
+        ALGORITHM
     }
 }
 

@@ -33,8 +33,8 @@ impl Sum {
             hash.update(part);
         }
         let mut lanes = [0; 4];
-        for (lane, bytes) in lanes.iter_mut().zip(hash.finalize().chunks_exact(8)) {
-            *lane = bytes.iter().fold(0, |sum, byte| (sum << 8) | u64::from(*byte));
+        for (lane, bytes) in lanes.iter_mut().zip(hash.finalize().as_chunks().0) {
+            *lane = u64::from_be_bytes(*bytes);
         }
         Sum { lanes }
     }

@@ -99,7 +99,7 @@ fn managed_object(_: &ResourceId, fields: &Fields) -> Option<String> {
 fn aspects(_: &ResourceId, fields: &Fields) -> Vec<Aspect> {
     let mut reader = Reader::new(fields);
     let present = reader.present();
-    let entry = |(key, line)| Aspect::Entry(key, Some(line).filter(|_| present));
+    let entry = |(key, line)| Aspect::Entry(key, present.then_some(line));
     read_line(&mut reader).map(entry).into_iter().collect()
 }
 
@@ -112,7 +112,7 @@ fn build(_: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Field
     }
     let (key, line) = read_line(&mut reader).unwrap_or_default();
     let wanted = Wanted {
-        line: Some(line).filter(|_| reader.present()),
+        line: reader.present().then_some(line),
         entry: KeyEntry {
             user,
             file: reader.absolute("file"),

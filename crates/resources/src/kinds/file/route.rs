@@ -63,7 +63,7 @@ mod tests {
 
     #[test]
     fn proxy_is_used_except_for_loopback_and_no_proxy() {
-        let variables = Matcher::builder().http("p:3128").no("a.test, 10.1.0.0/16").build();
+        let variables = Matcher::builder().http("p:3128").no("a.test, 10.1.0.0/16").build_lossy();
         for (url, has_proxy) in [
             ("http://ba.test", true),
             ("http://10.2.2.3", true),
@@ -80,7 +80,7 @@ mod tests {
 
     #[test]
     fn proxy_keeps_its_login() {
-        let variables = Matcher::builder().all("http://me:p%40w:d@p/").build();
+        let variables = Matcher::builder().all("http://me:p%40w:d@p/").build_lossy();
         let found = proxy(&"https://a.test".parse().unwrap(), &variables).unwrap();
         assert_eq!((found.username(), found.password()), (Some("me"), Some("p@w:d")));
         assert_eq!(mention(&found), "the proxy p:80");

@@ -162,7 +162,7 @@ impl Worker {
             let base = kept.take().map_or_else(|| Base::start(&inputs.setup), Ok)?;
             let Ok((catalog, socket)) = base.socket.ask(&request).await else { continue };
             let catalog: Arc<Catalog> = Arc::new(catalog?);
-            self.state().base = Some(base).filter(|_| !catalog.asked.is_empty());
+            self.state().base = (!catalog.asked.is_empty()).then_some(base);
             let inputs = inputs.clone();
             return Ok(Holder {
                 catalog,

@@ -1,42 +1,26 @@
-//! Rewrites valid YAML that the parser rejects: a tab after a colon, and JSON-style surrogate pairs
-//! such as `\ud83d\ude80`.
+//! Rewrites JSON's surrogate pairs, such as `\ud83d\ude80`, which the parser rejects.
 //!
-//! Callers must check with [`Mended::alters`] that the rewrite did not change a scalar value.
+//! Callers must check with [`Mended::changes_between`] that only double-quoted scalars had such a
+//! pair. In all others, it is literal text.
 
-/// A YAML text after [`mend`] has rewritten it for the parser. The struct also records where the
-/// text was changed.
+/// A YAML text after [`mend`] has rewritten it for the parser.
 #[derive(Debug, Default)]
 pub(crate) struct Mended {
     pub(crate) text: String,
-    /// The changes, sorted by position.
-    changes: Vec<Change>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Change {
-    /// Where this change starts in the rewritten text, counted in characters.
-    at: usize,
-    /// The number of characters that this change removed.
-    shorter: usize,
-    /// The total number of characters removed by this change and all earlier changes.
-    before: usize,
+    /// Where each rewritten pair starts in the new text, counted in characters.
+    changes: Vec<usize>,
 }
 
 /// Rewrites the text into an equivalent form that the parser accepts. `None` if no change is
 /// needed.
 pub(crate) fn mend(text: &str) -> Option<Mended> {
     let (mut out, mut changes) = (String::with_capacity(text.len()), Vec::new());
-    let (mut rest, mut at, mut before) = (text, 0, 0);
+    let (mut rest, mut at) = (text, 0);
     while let Some(c) = rest.chars().next() {
-        if let Some((meant, length)) = halves(rest) {
-            before += length - PAIR;
-            changes.push(Change { at, shorter: length - PAIR, before });
+        if let Some(meant) = halves(rest) {
+            changes.push(at);
             out.push_str(&format!("\\U{:08X}", u32::from(meant)));
-            (rest, at) = (&rest[length..], at + PAIR);
-        } else if c == '\t' && out.trim_end_matches(' ').ends_with(':') {
-            changes.push(Change { at, shorter: 0, before });
-            out.push(' ');
-            (rest, at) = (&rest[1..], at + 1);
+            (rest, at) = (&rest[PAIR_LENGTH..], at + ESCAPE_LENGTH);
         } else {
             // Copy both characters of `\\` at once, so that the second backslash is not read as the
             // start of an escape sequence.
@@ -49,39 +33,31 @@ pub(crate) fn mend(text: &str) -> Option<Mended> {
     (!changes.is_empty()).then_some(Mended { text: out, changes })
 }
 
-/// The number of characters in `\UXXXXXXXX`, the escape sequence that replaces a surrogate pair.
-const PAIR: usize = 10;
+/// The number of characters in `\uXXXX\uXXXX`.
+const PAIR_LENGTH: usize = 12;
+/// The number of characters in `\UXXXXXXXX`, which replaces a pair.
+const ESCAPE_LENGTH: usize = 10;
 
-/// Decodes a surrogate pair at the start of the text. Returns the character and the length of the
-/// pair.
-fn halves(text: &str) -> Option<(char, usize)> {
+/// Decodes a surrogate pair at the start of the text.
+fn halves(text: &str) -> Option<char> {
     let half = |text: &str| {
         let digits = text.strip_prefix("\\u")?.get(..4)?;
         u16::from_str_radix(digits, 16).ok()
     };
     let pair = [half(text)?, half(text.get(6..)?)?];
-    let mut meant = char::decode_utf16(pair);
-    let first = meant.next()?.ok().filter(|c| u32::from(*c) > 0xffff)?;
-    Some((first, 12))
+    char::decode_utf16(pair).next()?.ok().filter(|c| u32::from(*c) > 0xffff)
 }
 
 impl Mended {
     /// Converts a position in the rewritten text to the position in the original text.
     pub(crate) fn original(&self, at: usize) -> usize {
-        let before = self.changes.partition_point(|one| one.at < at);
-        at + self.changes[..before].last().map_or(0, |one| one.before)
+        at + self.changes_between(0, at) * (PAIR_LENGTH - ESCAPE_LENGTH)
     }
 
-    /// Whether [`mend`] has changed the value of the scalar in the range `from..to`. There are two
-    /// kinds of rewrite:
-    ///
-    /// - A tab becomes a space. Inside a scalar, this always changes the value.
-    /// - A surrogate pair becomes a `\U` escape. In a double-quoted scalar, the value stays the
-    ///   same. In any other scalar, YAML reads escapes as literal text, so the value changes.
-    pub(crate) fn alters(&self, from: usize, to: usize, double_quoted: bool) -> bool {
-        let first = self.changes.partition_point(|one| one.at < from);
-        let inside = self.changes[first..].iter().take_while(|one| one.at < to);
-        inside.into_iter().any(|one| one.shorter == 0 || !double_quoted)
+    /// The number of rewritten pairs that start in the range `from..to`.
+    pub(crate) fn changes_between(&self, from: usize, to: usize) -> usize {
+        let before = |end| self.changes.partition_point(|at| *at < end);
+        before(to).saturating_sub(before(from))
     }
 }
 
@@ -109,13 +85,17 @@ mod tests {
         }
     }
 
+    /// YAML forbids these values, but stored deploys can have them.
+    #[test]
+    fn control_characters_and_leading_signs_are_read() {
+        assert_eq!(content("content: |\n      \x1b[1mhello").as_deref(), Ok("\x1b[1mhello\n"));
+        let (program, found) = parse("graph: g\nresources: {file: [{name: /a, content: >=1}]}");
+        assert!(program.is_some(), "{found:?}");
+    }
+
     #[test]
     fn no_value_is_changed_on_the_way() {
-        // The tab after `mode:` may become a space. A tab inside `content` is part of the value.
-        // The parser must either keep that tab or reject the file.
-        let said = content("mode:\t\"0600\"\n    content: \"a:\\tb\"");
-        assert_eq!(said.as_deref(), Ok("a:\tb"));
-        let literal = content("mode:\tx600\n    content: |\n      a:\tb");
+        let literal = content("owner: \"\\ud83d\\ude80\"\n    content: '\\ud83d\\ude80'");
         assert!(literal.is_err(), "{literal:?}");
         let backslash = content(r#"content: "\\ud83d\\ude80""#);
         assert_eq!(backslash.as_deref(), Ok(r"\ud83d\ude80"));

@@ -73,9 +73,8 @@ fn not_empty(root: Option<Rc<Node>>, sink: &mut Findings) -> Option<Rc<Node>> {
     root
 }
 
-/// The parser rejects some valid YAML, such as a tab after a colon. This function rewrites those
-/// parts and parses the text again. Returns `None` if the rewrite changes a value, or if the text
-/// still cannot be parsed.
+/// Parses the text again, with its surrogate pairs rewritten. Returns `None` if that changes a
+/// value, or if the text still cannot be parsed.
 fn mended(text: &str, places: &Places, sink: &mut Findings) -> Option<Rc<Node>> {
     let mended = mend::mend(text)?;
     let mut scratch = Findings::default();
@@ -145,7 +144,8 @@ impl<'a> Builder<'a> {
             };
             let (from, to) = (marks.start.index(), marks.end.index());
             if let (Event::Scalar(_, style, ..), Some(mended)) = (&event, &mended)
-                && mended.alters(from, to, *style == ScalarStyle::DoubleQuoted)
+                && *style != ScalarStyle::DoubleQuoted
+                && mended.changes_between(from, to) > 0
             {
                 return Err(Stop);
             }

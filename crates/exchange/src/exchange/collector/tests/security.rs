@@ -230,7 +230,7 @@ fn uncompilable_host_pattern_affects_only_its_export() {
         assert_eq!(ids(&super::site(exports, rules).run()), ["file[a]"], "{rules}");
     }
     let found = mistakes(&format!("resources: {{noop: [{{name: n, hosts: [\"{deep}\"]}}]}}\n"));
-    assert!(found[0].contains("is too complex"), "{found:?}");
+    assert!(found[0].contains("nested too deeply"), "{found:?}");
 }
 
 #[test]
