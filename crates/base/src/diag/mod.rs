@@ -48,13 +48,27 @@ pub struct Diagnostic {
     pub related: Vec<(Span, String)>,
     /// A hint on how to fix the problem, such as ``did you mean `content`?``.
     pub help: Option<String>,
+    /// Whether the input exceeds a limit on its size.
+    pub is_about_size: bool,
 }
 
 impl Diagnostic {
     /// Creates an error.
     pub fn error(span: Span, message: impl Into<String>) -> Self {
         let message = message.into();
-        Diagnostic { severity: Severity::Error, message, span, related: Vec::new(), help: None }
+        Diagnostic {
+            severity: Severity::Error,
+            message,
+            span,
+            related: Vec::new(),
+            help: None,
+            is_about_size: false,
+        }
+    }
+
+    /// Creates the error for an input that exceeds a limit on its size.
+    pub fn too_large(span: Span, message: impl Into<String>) -> Self {
+        Diagnostic { is_about_size: true, ..Diagnostic::error(span, message) }
     }
 
     /// Creates a warning.

@@ -30,17 +30,8 @@ pub(super) const RULES_MAX: usize = 1_000;
 /// empty or share their members take time, but give few edges.
 const NAMED_MAX: usize = 20 * RESOURCES_MAX;
 
-/// Starts the error for each limit on a number.
-const AT_MOST: &str = "a host can have at most";
-pub(super) const TOO_MUCH_WORK: &str = "the site needs too much time or memory";
-
-pub(super) fn too_many(what: &str) -> String {
-    format!("{AT_MOST} {RESOURCES_MAX} {what}")
-}
-
-/// Whether a finding says that the site is too large for a host.
-pub(super) fn is_about_size(found: &Diagnostic) -> bool {
-    found.message.starts_with(AT_MOST) || found.message == TOO_MUCH_WORK
+pub(super) fn too_many(span: Span, limit: usize, what: &str) -> Diagnostic {
+    Diagnostic::too_large(span, format!("a host can have at most {limit} {what}"))
 }
 
 /// An end of an edge on this host.
@@ -346,8 +337,7 @@ impl<'w> Assembler<'w> {
         }
         let at = self.rules.len();
         if at == RULES_MAX {
-            let message = format!("{AT_MOST} {RULES_MAX} collect rules");
-            self.sink.add(Diagnostic::error(rule.span, message));
+            self.sink.add(too_many(rule.span, RULES_MAX, "collect rules"));
             return None;
         }
         let id = if is_named(rule) { rule.id.clone() } else { format!("collect[{at}]").into() };
@@ -606,7 +596,7 @@ impl<'w> Assembler<'w> {
         if self.edges > RESOURCES_MAX || self.named > NAMED_MAX {
             if !std::mem::replace(&mut self.is_full, true) {
                 let help = "an edge between two roles counts once for each pair of their resources";
-                self.sink.add(Diagnostic::error(from_span, too_many("edges")).with_help(help));
+                self.sink.add(too_many(from_span, RESOURCES_MAX, "edges").with_help(help));
             }
             return;
         }
@@ -647,7 +637,7 @@ impl<'w> Assembler<'w> {
     fn finish(self, passed: &mut Option<Passed>) -> (Arc<Program>, Findings) {
         let Assembler { mut program, mut rules, mut sink, .. } = self;
         if let Some(spec) = program.resources.get(RESOURCES_MAX) {
-            sink.add(Diagnostic::error(spec.span, too_many("resources")));
+            sink.add(too_many(spec.span, RESOURCES_MAX, "resources"));
         }
         // A rule that claims nothing must also see the exports that another rule claims.
         rules.sort_by_key(|rule| rule.gather.is_none() || rule.last);

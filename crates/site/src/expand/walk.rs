@@ -403,13 +403,15 @@ impl Walk<'_> {
         self.items += expanded.items.len();
         // Even a declaration without a result takes time.
         self.work.keep(ITEM_BYTES / 8);
-        let message = match () {
-            // Edges, uses of roles and equal declarations count too, so leave room for them.
-            () if self.items > 3 * RESOURCES_MAX => assemble::too_many("resources"),
-            () if self.work.is_spent() => assemble::TOO_MUCH_WORK.to_owned(),
-            () => return Ok(()),
+        // Edges, uses of roles and equal declarations count too, so leave room for them.
+        let found = if self.items > 3 * RESOURCES_MAX {
+            assemble::too_many(span, RESOURCES_MAX, "resources")
+        } else if self.work.is_spent() {
+            Diagnostic::too_large(span, "the site needs too much time or memory")
+        } else {
+            return Ok(());
         };
-        Err(Diagnostic::error(span, message).with_help("use shorter loops and smaller texts"))
+        Err(found.with_help("use shorter loops and smaller texts"))
     }
 
     fn expand(

@@ -199,7 +199,9 @@ impl Maker<'_, '_> {
         if fits {
             self.work.keep(count * ITEM_BYTES);
         } else {
-            self.error(span, too_many(what), "use shorter lists and loops");
+            self.report(
+                too_many(span, RESOURCES_MAX, what).with_help("use shorter lists and loops"),
+            );
         }
         fits && !self.work.is_spent()
     }

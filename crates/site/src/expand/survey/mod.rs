@@ -16,7 +16,7 @@ use serde_json::json;
 
 use self::guesses::{Evidence, Guesses};
 use self::hosts::{ImaginedHost, Origin};
-use super::assemble::{is_about_size, with_uses};
+use super::assemble::with_uses;
 use super::walk::Walk;
 use super::{Host, Memo, Source, assertions};
 use quorate_base::diag::{Diagnostic, Severity, Span};
@@ -78,7 +78,7 @@ impl Source {
                 }
                 Err(found) => {
                     // Each further host would take seconds to reach the limit.
-                    let is_last = is_about_size(&found);
+                    let is_last = found.is_about_size;
                     report.add(found, Evidence::Likely, Some(imagined));
                     if is_last {
                         break;
@@ -122,7 +122,7 @@ impl Report {
 
     fn add(&mut self, mut found: Diagnostic, evidence: Evidence, host: Option<&ImaginedHost>) {
         // Other facts or labels would hardly make the site small enough.
-        let evidence = if is_about_size(&found) { Evidence::Certain } else { evidence };
+        let evidence = if found.is_about_size { Evidence::Certain } else { evidence };
         if evidence == Evidence::Nothing {
             return;
         }
