@@ -15,7 +15,7 @@ fuzz_target!(|text: &str| {
         ("mode".to_owned(), Value::Str(text.to_owned())),
     ]);
     let built = file.build(&ResourceId::new("file", "/f"), &fields);
-    let octal = text.strip_prefix("0o").unwrap_or(text);
+    let octal = text.trim_prefix("0o");
     let digits = !octal.is_empty() && octal.bytes().all(|byte| matches!(byte, b'0'..=b'7'));
     let significant = octal.trim_start_matches('0');
     let good = text.is_empty() || (digits && significant.len() <= 4);

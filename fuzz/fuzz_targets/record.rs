@@ -85,7 +85,7 @@ fn read(bytes: &[u8]) {
     };
     let record = Record {
         generation: decoded.generation,
-        session: decoded.at.map_or_else(String::new, |at| format!("s@{at}")),
+        session: decoded.at.map_or_default(|at| format!("s@{at}")),
         life: decoded.life,
         fields,
         labels: decoded.labels.clone(),

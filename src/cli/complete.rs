@@ -75,7 +75,7 @@ fn is_plain(word: &str) -> bool {
 pub(super) fn script(shell: Shell, command: &mut clap::Command) -> String {
     let mut bytes = Vec::new();
     clap_complete::generate(shell, command, "quorate", &mut bytes);
-    let script = String::from_utf8_lossy(&bytes).into_owned();
+    let script = String::from_utf8_lossy_owned(bytes);
     match shell {
         Shell::Bash => {
             script.replace("complete -F _quorate ", "complete -F _quorate_words ") + BASH

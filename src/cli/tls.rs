@@ -49,7 +49,7 @@ pub(super) struct Args {
 }
 
 #[expect(clippy::unnecessary_wraps, reason = "clap requires value parsers to return a Result")]
-fn secret(text: &str) -> Result<Secret, std::convert::Infallible> {
+fn secret(text: &str) -> Result<Secret, !> {
     Ok(Secret::from(text))
 }
 

@@ -60,7 +60,7 @@ pub(crate) fn planned(cluster: &Cluster) -> BTreeMap<String, Vec<String>> {
 
 /// The resources that a host runs, each with the content of its file.
 fn running(cluster: &Cluster, host: &str) -> BTreeMap<String, Option<String>> {
-    let content = |id: &str| match id.strip_prefix("file[")?.strip_suffix(']')? {
+    let content = |id: &str| match id.strip_circumfix("file[", ']')? {
         "all" => cluster.file(host, "all"),
         path => fs::read_to_string(path).ok(),
     };

@@ -32,5 +32,5 @@ pub(crate) fn completions() -> anyhow::Result<String> {
     let output = output.with_context(|| format!("cannot start {PROGRAM}"))?;
     let why = String::from_utf8_lossy(&output.stderr);
     anyhow::ensure!(output.status.success(), "{PROGRAM} does not list its flags: {}", why.trim());
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    Ok(String::from_utf8_lossy_owned(output.stdout))
 }

@@ -132,7 +132,7 @@ impl Known {
 }
 
 fn read_text(path: &str) -> Option<String> {
-    Some(String::from_utf8_lossy(&std::fs::read(path).ok()?).into_owned())
+    Some(String::from_utf8_lossy_owned(std::fs::read(path).ok()?))
 }
 
 #[cfg(test)]

@@ -138,7 +138,7 @@ pub(super) fn warn_each(report: &str) {
         // Strip the `error: ` or `warning: ` prefix, because the logger already prints the level.
         match line.strip_prefix("error: ") {
             Some(text) => tracing::error!("{text}"),
-            None => tracing::warn!("{}", line.strip_prefix("warning: ").unwrap_or(line)),
+            None => tracing::warn!("{}", line.trim_prefix("warning: ")),
         }
     }
 }

@@ -92,7 +92,7 @@ impl fmt::Debug for LoadedSite {
 /// The first error with its place, and the number of further ones.
 fn summary(sources: &Sources, findings: &[Diagnostic]) -> String {
     let mut errors = findings.iter().filter(|found| found.is_error());
-    let first = errors.next().map_or_else(String::new, |first| match first.span.line {
+    let first = errors.next().map_or_default(|first| match first.span.line {
         0 => first.message.clone(),
         _ => format!("{}:{}: {}", sources.place(first.span), first.span.column, first.message),
     });

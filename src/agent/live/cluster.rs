@@ -36,7 +36,7 @@ pub(super) async fn follow_key(
         for change in changes {
             match change {
                 Change::Put(entry) => {
-                    all.insert(entry.key, String::from_utf8_lossy(&entry.value).into_owned())
+                    all.insert(entry.key, String::from_utf8_lossy_owned(entry.value))
                 }
                 Change::Delete { key } => all.remove(&key),
             };

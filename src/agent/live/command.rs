@@ -53,7 +53,7 @@ async fn lines(mut output: impl AsyncRead + Unpin, put: impl Fn(Answer)) {
         open.extend_from_slice(&buffer[..read]);
         let mut parts = open.rsplit(|byte| *byte == b'\n');
         if let (Some(rest), Some(line)) = (parts.next(), parts.next()) {
-            put(text(line.strip_suffix(b"\r").unwrap_or(line)));
+            put(text(line.trim_suffix(b"\r")));
 
             open = rest.to_vec();
         }

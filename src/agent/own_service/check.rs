@@ -41,7 +41,7 @@ async fn systemctl(arguments: &[&str]) -> Result<String, String> {
     if !output.status.success() {
         return Err(first_line(&String::from_utf8_lossy(&output.stderr)));
     }
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    Ok(String::from_utf8_lossy_owned(output.stdout))
 }
 
 /// The error in an output, or else its first line.

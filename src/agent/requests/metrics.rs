@@ -3,7 +3,6 @@
 //! The server limits the number of connections, and the size and duration of each request. So
 //! clients cannot block the agent.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -84,7 +83,7 @@ async fn accept(listener: TcpListener, sender: mpsc::Sender<socket::Request>) {
 async fn serve(stream: TcpStream, sender: mpsc::Sender<socket::Request>) -> hyper::Result<()> {
     let answer = service_fn(move |request: Request<Incoming>| {
         let sender = sender.clone();
-        async move { Ok::<_, Infallible>(answer(&request, &sender).await) }
+        async move { Ok::<_, !>(answer(&request, &sender).await) }
     });
     http1::Builder::new()
         .timer(TokioTimer::new())

@@ -21,7 +21,7 @@ pub(super) fn site_around(path: &Path) -> Result<Option<PathBuf>, String> {
 
     match path.ancestors().chain(absolute.ancestors()).find(has_site) {
         Some(roles) if !is_graph() => {
-            let site = roles.parent().filter(|site| !site.as_os_str().is_empty());
+            let site = roles.parent().filter(|site| !site.is_empty());
             Ok(Some(site.unwrap_or(Path::new(".")).to_owned()))
         }
         None if path.ends_with("role.yaml") && !is_graph() => Err(format!(

@@ -142,7 +142,7 @@ pub(crate) fn choose(name: &str) -> Result<(), CommandError> {
 /// The host of a seed, with its port unless that is the usual one.
 fn default_name(seed: &str) -> String {
     let address = plain(seed).trim_start_matches("https://");
-    address.strip_suffix(":2379").unwrap_or(address).to_owned()
+    address.trim_suffix(":2379").to_owned()
 }
 
 /// Checks the value of `--cluster`.

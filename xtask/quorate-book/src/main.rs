@@ -189,7 +189,9 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Verb::Accept { selection, manner } => {
             accept::run(&open(&selection.paths)?, &selection.options, manner)
         }
-        Verb::Build(args) => build::run(&project()?, &args, mdbook::build),
+        Verb::Build(args) => {
+            build::run(&project()?, &args, mdbook::build).map(|()| ExitCode::SUCCESS)
+        }
         Verb::Serve { serve: Serving { build, addr }, live: false } => {
             let project = project()?;
             build::run(&project, &build, mdbook::build)?;

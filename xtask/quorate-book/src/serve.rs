@@ -1,6 +1,5 @@
 //! Serves the built pages for a preview, and makes the browser reload them after a change.
 
-use std::convert::Infallible;
 use std::path::Path;
 
 use anyhow::Context as _;
@@ -39,7 +38,7 @@ impl Server {
             let changes = move || {
                 let events = futures_util::stream::unfold(news.subscribe(), async |mut news| {
                     news.changed().await.ok()?;
-                    Some((Ok::<_, Infallible>(Event::default().data("changed")), news))
+                    Some((Ok::<_, !>(Event::default().data("changed")), news))
                 });
                 std::future::ready(Sse::new(events).keep_alive(KeepAlive::default()))
             };

@@ -197,7 +197,7 @@ impl Verbs {
 }
 
 fn quoted<'a>(line: &'a str, name: &str) -> Option<&'a str> {
-    line.strip_prefix(name)?.strip_prefix('"')?.strip_suffix('"')
+    line.strip_prefix(name)?.strip_circumfix('"', '"')
 }
 
 /// The message for a word that is not in `known`.

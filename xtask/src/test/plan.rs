@@ -322,8 +322,7 @@ impl fmt::Display for UnknownGroup {
 /// # Errors
 /// Fails if the filter cannot match a group. The user thus learns of a typo before the build.
 pub(super) fn needs_programs(selection: &Selection) -> Result<bool, UnknownGroup> {
-    let modules =
-        AGENT_TESTS.lines().filter_map(|line| line.strip_prefix("mod ")?.strip_suffix(';'));
+    let modules = AGENT_TESTS.lines().filter_map(|line| line.strip_circumfix("mod ", ';'));
     let mut groups: Vec<String> = modules.map(Into::into).collect();
     groups.extend(
         ["unit", "toolkit", "containers", "figures", "smoke", "timing", "view"].map(Into::into),

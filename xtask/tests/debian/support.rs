@@ -72,7 +72,7 @@ impl Nodes {
     pub(crate) fn try_cluster(&self, arguments: &[&str]) -> Output {
         let done = self.cluster.run(arguments);
         let text = String::from_utf8_lossy(&[done.stdout, done.stderr].concat()).into_owned();
-        let output = text.strip_suffix('\n').unwrap_or(&text).to_owned();
+        let output = text.trim_suffix('\n').to_owned();
         Output { status: done.status.code().unwrap_or(-1), output }
     }
 

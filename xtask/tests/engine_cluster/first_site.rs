@@ -47,7 +47,7 @@ pub(super) fn await_page(link: &str, wanted: &[&str], text: &str) -> Vec<String>
         let entries = page
             .lines()
             .filter(|line| line.contains(text))
-            .filter_map(|line| line.strip_prefix("<p>")?.strip_suffix("</p>")?.split_once(" at "));
+            .filter_map(|line| line.strip_circumfix("<p>", "</p>")?.split_once(" at "));
         let (hosts, addresses): (Vec<&str>, Vec<&str>) = entries.unzip();
         if hosts != wanted {
             return Err(format!("{wanted:?} in {page}"));

@@ -416,7 +416,7 @@ fn engine_only_one_command_creates_a_cluster() {
         ),
         " s. Wait, or use another --name.\n".to_owned(),
     ];
-    let between = text.strip_prefix(&wanted[0]).and_then(|text| text.strip_suffix(&wanted[1]));
+    let between = text.strip_circumfix(&wanted[0], &wanted[1]);
     let seconds = between.and_then(|text| text.strip_prefix(" for "));
     assert!(seconds.is_some_and(|seconds| seconds.parse::<u8>().is_ok()), "{text}");
     assert!(first.wait().unwrap().success());

@@ -3,7 +3,6 @@
 //! The files of a page are public. Everything else needs the token, which only the page knows: a
 //! browser sends the end of a link to no server.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -149,7 +148,7 @@ pub(crate) fn stream<T: Send + Sync + 'static>(
                 return None;
             }
             let lines = format!("\n{}", news(&value.borrow_and_update(), &mut seen));
-            Some((Ok::<_, Infallible>(lines), (value, seen)))
+            Some((Ok::<_, !>(lines), (value, seen)))
         });
     ([(header::CONTENT_TYPE, "application/x-ndjson")], Body::from_stream(lines)).into_response()
 }

@@ -3,7 +3,6 @@
 //! reconnecting, it receives only the changes that it missed.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use tokio::sync::mpsc;
@@ -113,7 +112,7 @@ impl Follower<'_> {
         (progress, end)
     }
 
-    async fn watch(&mut self, progress: &mut bool) -> Result<Infallible, StopReason> {
+    async fn watch(&mut self, progress: &mut bool) -> Result<!, StopReason> {
         let from = self.read().await?;
         let mut watched = match self.is_quiet {
             true => self.store.watch_quietly(self.prefix, from).await?,

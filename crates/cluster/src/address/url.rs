@@ -30,7 +30,7 @@ impl Url {
             Some(_) => return Err(bad("only http and https are supported")),
             None => (false, text),
         };
-        let rest = rest.strip_suffix('/').unwrap_or(rest);
+        let rest = rest.trim_suffix('/');
         if rest.contains(['/', '?', '#', '@', ',']) || rest.contains(char::is_whitespace) {
             return Err(bad("expected only a scheme, a host and a port, such as http://h1:2379"));
         }

@@ -299,7 +299,7 @@ fn is_secret(value: &Json) -> bool {
 /// Reads `kind[name]`.
 pub(super) fn resource_id(text: &str) -> ResourceId {
     let (kind, name) = text.split_once('[').unwrap_or((text, ""));
-    ResourceId::new(kind, name.strip_suffix(']').unwrap_or(name))
+    ResourceId::new(kind, name.trim_suffix(']'))
 }
 
 pub(super) fn fields_to_json(fields: &Fields) -> JsonFields {

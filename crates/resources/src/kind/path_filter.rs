@@ -20,7 +20,7 @@ impl PathFilter {
     /// Whether an event at `path` matters. All events at and above the `tree` itself do.
     pub fn admits(&self, tree: &Path, path: &Path) -> bool {
         let Ok(below) = path.strip_prefix(tree) else { return true };
-        below.as_os_str().is_empty()
+        below.is_empty()
             || self.0.lock().unwrap_or_else(PoisonError::into_inner).contains(&hash_of(below))
     }
 }

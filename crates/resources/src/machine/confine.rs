@@ -84,7 +84,7 @@ fn outside(within: &Path, link: Option<&Path>) -> io::Error {
 /// call fails if the path contains a symbolic link, or if the kernel lacks `openat2`. The function
 /// then opens the parts of the path one by one.
 fn beneath(base: OwnedFd, within: &Path, rest: &Path) -> io::Result<OwnedFd> {
-    if rest.as_os_str().is_empty() {
+    if rest.is_empty() {
         return Ok(base);
     }
     let resolve = ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_SYMLINKS;

@@ -2,8 +2,8 @@
 
 /// Returns a line without its line ending.
 pub(crate) fn without(line: &[u8]) -> &[u8] {
-    let line = line.strip_suffix(b"\n").unwrap_or(line);
-    line.strip_suffix(b"\r").unwrap_or(line)
+    let line = line.trim_suffix(b"\n");
+    line.trim_suffix(b"\r")
 }
 
 /// Returns the line ending for an added line. The result is `\r\n` or `\n`, whichever the text used

@@ -31,7 +31,7 @@ const FILE: &str = "resources: {file: [{name: /f, template: t}]}\n--- t\n";
 fn reading(text: &str) -> Reading {
     let (number, text) = match text.strip_prefix("language: 2") {
         Some(rest) => (2, rest),
-        None => (3, text.strip_prefix("language: 3").unwrap_or(text)),
+        None => (3, text.trim_prefix("language: 3")),
     };
     let text =
         format!("--- site.yaml\nlanguage: {number}\ngraph: g\n{}", text.trim_start_matches('\n'));

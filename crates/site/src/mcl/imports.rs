@@ -51,8 +51,8 @@ pub(crate) fn inside(folder: &str, path: &str) -> Option<String> {
 
 pub(super) fn default_prefix(path: &str) -> String {
     let last = path.trim_end_matches('/').rsplit('/').next().unwrap_or(path).to_lowercase();
-    let last = last.strip_suffix(".mcl").unwrap_or(&last);
-    last.strip_prefix("mgmt-").unwrap_or(last).replace('-', "_")
+    let last = last.trim_suffix(".mcl");
+    last.trim_prefix("mgmt-").replace('-', "_")
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]

@@ -114,7 +114,7 @@ impl Findings {
 
 fn capital(sentence: &str) -> String {
     let mut letters = sentence.chars();
-    letters.next().map_or_else(String::new, |first| first.to_uppercase().chain(letters).collect())
+    letters.next().map_or_default(|first| first.to_uppercase().chain(letters).collect())
 }
 
 /// Removes the middle of a text that is too long. The end stays, because it often describes the

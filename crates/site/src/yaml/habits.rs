@@ -108,7 +108,7 @@ fn look_up_kind(table: Table, typed: &str) -> Option<String> {
 }
 
 fn stems(typed: &str) -> impl Iterator<Item = &str> {
-    typed.rsplit('.').flat_map(|part| [part, part.strip_suffix('s').unwrap_or(part)])
+    typed.rsplit('.').flat_map(|part| [part, part.trim_suffix('s')])
 }
 
 /// The kind that a word such as `Service`, `files` or `ansible.builtin.apt` stands for.

@@ -66,8 +66,8 @@ fn doubt(name: &str, text: &str, node: &Node, sink: &mut Findings) {
         '\u{201c}', '\u{201d}', '\u{201e}', '\u{201f}', '\u{2018}', '\u{2019}', '\u{201a}',
         '\u{201b}',
     ];
-    let line = text.strip_suffix('\n').unwrap_or(text);
-    let inside = line.strip_prefix(QUOTES).and_then(|rest| rest.strip_suffix(QUOTES));
+    let line = text.trim_suffix('\n');
+    let inside = line.strip_circumfix(QUOTES, QUOTES);
     if let (Some(inside), Data::Scalar { plain: true, .. }) = (inside, &node.data) {
         let message = format!(
             "the curly quotes become part of `{name}`, because YAML recognizes only straight \
@@ -181,7 +181,7 @@ pub(crate) fn rate(name: &str, node: &Node, sink: &mut Findings) -> Option<f64> 
 
 /// Parses a number in the notation of YAML 1.1, with or without a fraction.
 fn real(text: &str) -> Option<f64> {
-    let digits = text.strip_prefix('+').unwrap_or(text);
+    let digits = text.trim_prefix('+');
     if matches!(digits, ".inf" | ".Inf" | ".INF") {
         return Some(f64::INFINITY);
     }

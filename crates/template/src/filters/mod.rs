@@ -60,7 +60,7 @@ static TABLE: &[Row] = &[
 
 /// The usual name of a filter or a test of language 3.
 fn usual_name(kind: Kind, name: &str) -> &str {
-    match (kind, name.strip_prefix("ansible.builtin.").unwrap_or(name)) {
+    match (kind, name.trim_prefix("ansible.builtin.")) {
         (Kind::Filter, "d") => "default",
         (Kind::Filter, "e") => "escape",
         (Kind::Filter, "count") => "length",

@@ -160,7 +160,7 @@ fn replacement(python: &str) -> String {
             _ if digits > 0 => (format!("${{{}}}", &after[..digits]), &after[digits..]),
             (_, Some(b'n')) => ("\n".to_owned(), &after[1..]),
             (_, Some(b't')) => ("\t".to_owned(), &after[1..]),
-            _ => ("\\".to_owned(), after.strip_prefix('\\').unwrap_or(after)),
+            _ => ("\\".to_owned(), after.trim_prefix('\\')),
         };
         made += &part;
         rest = after;
@@ -178,7 +178,7 @@ fn to_json<'v>(run: &mut Run<'v>, of: &Val<'v>, indent: Option<usize>) -> Found<
             let format = serde_json::ser::PrettyFormatter::with_indent(&spaces);
             let mut writer = serde_json::Serializer::with_formatter(&mut bytes, format);
             value.serialize(&mut writer).expect("writing JSON to memory cannot fail");
-            String::from_utf8_lossy(&bytes).into_owned()
+            String::from_utf8_lossy_owned(bytes)
         },
     );
     run.made(4 * STEP + text.len().saturating_mul(SLOW), || text)

@@ -192,7 +192,7 @@ impl<'a> Reader<'a> {
         let source = self.file.source.clone();
         let mut source = &*source;
         if self.dialect == Dialect::Site3 {
-            source = source.strip_suffix('\n').unwrap_or(source);
+            source = source.trim_suffix('\n');
             source =
                 source.strip_suffix('\r').filter(|_| !self.file.path.is_empty()).unwrap_or(source);
         }

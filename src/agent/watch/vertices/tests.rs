@@ -158,7 +158,7 @@ async fn vertex_is_watched_when_all_its_commands_have_started() {
     let ids = [SOURCE_IDS + 1, SOURCE_IDS + 3];
     let watched = |watches: &Watches| {
         let more = watches.vertex_watches[&one].more.as_ref();
-        more.map_or_else(Vec::new, |more| more.commands.clone())
+        more.map_or_default(|more| more.commands.clone())
     };
     assert_eq!(tell(ids[0], false, Some("no")), (None, false));
     assert_eq!(tell(ids[1], false, None), (Some(Some("no".to_owned())), false));

@@ -96,7 +96,7 @@ impl Files for LocalFiles {
 
     fn shown(&self, path: &str) -> String {
         let whole = if self.path.is_dir() { self.path.join(path) } else { self.path.clone() };
-        whole.strip_prefix(".").unwrap_or(&whole).display().to_string()
+        whole.trim_prefix(".").display().to_string()
     }
 }
 

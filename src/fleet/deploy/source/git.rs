@@ -103,7 +103,7 @@ pub(crate) fn lacks(path: &Path, commit: &str) -> bool {
 
 /// The output of a git command, if it succeeds.
 fn git(folder: &Path, args: &[&str]) -> Option<String> {
-    let folder = if folder.as_os_str().is_empty() { Path::new(".") } else { folder };
+    let folder = if folder.is_empty() { Path::new(".") } else { folder };
     let mut command = Command::new("git");
     command.arg("-C").arg(folder).args(args).stdin(Stdio::null()).stderr(Stdio::null());
     let output = command.output().ok().filter(|output| output.status.success())?;

@@ -228,7 +228,7 @@ fn check_any_header(project: &Project, pages: &[Page]) -> anyhow::Result<()> {
 
     let sources = project.sources();
     let here = std::env::current_dir().unwrap_or_default();
-    let short = sources.strip_prefix(here).ok().filter(|it| !it.as_os_str().is_empty());
+    let short = sources.strip_prefix(here).ok().filter(|it| !it.is_empty());
     let draft =
         format!("{} draft {}", lab::surroundings::Hint::Book, short.unwrap_or(&sources).display());
     let text = format!("no page has a header, so nothing would run; start with `{draft}`");

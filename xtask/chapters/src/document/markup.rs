@@ -187,11 +187,11 @@ impl Part {
         let mut lines = body.iter_mut().skip_while(|line| line.trim().is_empty());
         for line in lines.by_ref() {
             if let Some(command) = open.as_mut().filter(|command| command.is_open()) {
-                command.read(line.strip_prefix("> ").unwrap_or(line));
+                command.read(line.trim_prefix("> "));
             } else if line.trim().is_empty() {
                 break;
             } else if !is_remark(line) {
-                let command = line.strip_prefix("$ ").unwrap_or(line);
+                let command = line.trim_prefix("$ ");
                 open = Some(Command::of(command));
                 *line = format!("{prompt}{command}");
                 commands += 1;

@@ -45,7 +45,7 @@ impl Problem {
 
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let hint = self.hint.as_ref().map_or_else(String::new, |hint| format!("; {hint}"));
+        let hint = self.hint.as_ref().map_or_default(|hint| format!("; {hint}"));
         f.write_str(&printable(&format!("{}: {}{hint}", self.at, self.message)))
     }
 }

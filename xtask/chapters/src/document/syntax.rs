@@ -213,7 +213,7 @@ impl Command {
         self.call.has_input = true;
         let after = rest.trim_start_matches('<');
         if rest.len() - after.len() == 2 {
-            let word = after.strip_prefix('-').unwrap_or(after).trim_start();
+            let word = after.trim_prefix('-').trim_start();
             let mut is_quoted = false;
             let ends = |c| {
                 is_quoted ^= c == '\'' || c == '"';

@@ -26,7 +26,7 @@ impl Page {
     /// The path of the built HTML page. In mdBook, each `README.md` becomes the `index.html` of its
     /// folder.
     pub fn html(&self) -> String {
-        let path = self.path.strip_suffix(".md").unwrap_or(&self.path);
+        let path = self.path.trim_suffix(".md");
         let (folder, name) =
             path.rsplit_once('/').map_or(("", path), |(folder, name)| (folder, name));
         let name = if name.eq_ignore_ascii_case("readme") { "index" } else { name };
@@ -184,7 +184,7 @@ pub(crate) fn parse(
     // `a/intro.md` is `a-intro`. An example has the name of its directory, and the book's settings.
     let example = examples::of_readme(path).filter(|_| path == page);
     let place = example.map_or(path.to_owned(), |name| project.page_path(&format!("{name}.md")));
-    let name = example.unwrap_or(page.strip_suffix(".md").unwrap_or(page)).replace('/', "-");
+    let name = example.unwrap_or(page.trim_suffix(".md")).replace('/', "-");
     Ok(Chapter { name, ..marks::read_as(path, &place, &text, &read)? })
 }
 
@@ -203,7 +203,7 @@ pub(crate) fn with_texts(
 pub(crate) fn linked(summary: &str) -> Vec<String> {
     let mut pages = Vec::new();
     for link in source::links(summary) {
-        let path = link.strip_prefix("./").unwrap_or(&link).to_owned();
+        let path = link.trim_prefix("./").to_owned();
         if path.ends_with(".md") && !pages.contains(&path) {
             pages.push(path);
         }

@@ -122,7 +122,7 @@ impl Limit {
                 };
                 let folder = resolved(file.parent().unwrap_or(&folder))?;
                 if seen.insert((resolved(&file)?, folder.clone())) {
-                    left.push((String::from_utf8_lossy(&bytes).into_owned(), folder));
+                    left.push((String::from_utf8_lossy_owned(bytes), folder));
                 }
             }
         }

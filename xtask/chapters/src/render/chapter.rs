@@ -271,7 +271,7 @@ fn console_html(
     }
     let text = Vec::from_iter(steps.iter().map(step_html));
     let text = text.concat();
-    typed(&block.anchor(), &place, console, text.strip_suffix('\n').unwrap_or(&text))
+    typed(&block.anchor(), &place, console, text.trim_suffix('\n'))
 }
 
 fn step_html(step: &StepRecord) -> String {

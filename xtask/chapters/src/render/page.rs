@@ -101,8 +101,10 @@ fn find_again(source: &[&str], given: &[&str], line: usize) -> Option<usize> {
     });
     // The line itself may be an include. What stands for it follows the line before it.
     found.or_else(|| {
-        let is_replaced = source[line].contains("{{#") && line > 0;
-        Some(find_again(source, given, Some(line - 1).filter(|_| is_replaced)?)? + 1)
+        if !source[line].contains("{{#") {
+            return None;
+        }
+        Some(find_again(source, given, line.checked_sub(1)?)? + 1)
     })
 }
 

@@ -87,7 +87,7 @@ pub(crate) fn page(id: &str, record: &[String]) -> String {
             sections,
             "{level} `{name}`\n\n\
              <pre class=\"recorded\"><code class=\"nohighlight\">{}</code></pre>\n\n",
-            help.strip_suffix('\n').unwrap_or(&help)
+            help.trim_suffix('\n')
         );
     }
     format!(

@@ -374,7 +374,7 @@ pub(crate) fn run_self(
     let (sender, receiver) = mpsc::channel();
     std::thread::spawn(move || {
         for line in BufReader::new(reader).split(b'\n').map_while(Result::ok) {
-            let line = String::from_utf8_lossy(line.strip_suffix(b"\r").unwrap_or(&line));
+            let line = String::from_utf8_lossy(line.trim_suffix(b"\r"));
             // Ignore errors: after a timeout, the output is no longer needed.
             drop(sender.send(line.into_owned()));
         }

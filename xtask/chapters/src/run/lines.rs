@@ -44,7 +44,7 @@ impl Runner<'_> {
         match end {
             Progress::Done(code) => Ok(code),
             Progress::Exited(code) => {
-                let code = code.map_or_else(String::new, |code| format!(" with exit code {code}"));
+                let code = code.map_or_default(|code| format!(" with exit code {code}"));
                 bail!("the command ended the shell{code}; run it in a subshell, like `(exit 3)`")
             }
             Progress::TooMuch => bail!("the block printed more than 8 MiB; add `| head`"),

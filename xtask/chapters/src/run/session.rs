@@ -65,14 +65,13 @@ impl Script {
         }
         for (number, (command, expected)) in self.commands.iter().enumerate() {
             let save = self.save.as_ref().filter(|_| number + 1 == self.commands.len());
-            let save = save.map_or_else(String::new, |file| {
+            let save = save.map_or_default(|file| {
                 if self.is_continued {
                     return copy_state(file);
                 }
                 format!("unset {COMMAND_MARK} SHLVL TERM; export PWD; export -p >|{file};")
             });
-            let stop =
-                expected.map_or_else(String::new, |code| format!("[ $__code = {code} ] || exit;"));
+            let stop = expected.map_or_default(|code| format!("[ $__code = {code} ] || exit;"));
             let (depth, save) = match self.is_watched {
                 true => {
                     (traps::depth(command), format!("{} {} {save}", traps::REPORT, daemons::REPORT))
@@ -159,9 +158,8 @@ fn restore(file: Option<&str>, user: Option<&str>) -> String {
     let home = user.map_or("cd /root".to_owned(), |user| {
         format!("HOME=~{user}; export HOME USER={user} LOGNAME={user}; cd || cd /")
     });
-    let saved = file.map_or_else(String::new, |file| {
-        format!("[ ! -f {file} ] || {{ . {file}; cd \"$PWD\"; }};")
-    });
+    let saved =
+        file.map_or_default(|file| format!("[ ! -f {file} ] || {{ . {file}; cd \"$PWD\"; }};"));
     format!("{{ {home}; {saved} }} 2>/dev/null")
 }
 

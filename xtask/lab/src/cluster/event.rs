@@ -105,7 +105,7 @@ impl Event {
         let ui = &Ui::new(true, true);
         match (self.kind, self.cut) {
             (EventKind::Power(change), _) => {
-                power::power(engine, cluster, &self.nodes, change, ui).await.map(drop)
+                power::power(engine, cluster, &self.nodes, change, ui).await
             }
             (EventKind::Isolate, Some(cut)) => {
                 partition::isolate(engine, cluster, &self.nodes, cut, (stop, ui)).await.map(drop)

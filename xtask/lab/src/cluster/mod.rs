@@ -195,7 +195,8 @@ async fn act(
     let ui = global.ui();
     let cluster = global.name.as_str();
     let power = async |nodes: Nodes, power| {
-        nodes::power::power(engine, cluster, &nodes.nodes, power, &ui).await
+        nodes::power::power(engine, cluster, &nodes.nodes, power, &ui).await?;
+        Ok(ExitCode::SUCCESS)
     };
     match verb {
         Verb::Up(up) => {

@@ -87,7 +87,11 @@ impl Engine {
             Backend::Docker(docker) => docker,
             Backend::Local(local) => return local.image_size(tag),
         };
-        match docker.inspect_image(tag, None::<query::InspectImageOptions>).await.map_err(EngineError::from) {
+        match docker
+            .inspect_image(tag, None::<query::InspectImageOptions>)
+            .await
+            .map_err(EngineError::from)
+        {
             Ok(seen) => Ok(Some(seen.size.unwrap_or_default())),
             Err(failure) if failure.trouble == Trouble::Missing => Ok(None),
             Err(failure) => Err(failure),
@@ -97,7 +101,11 @@ impl Engine {
     /// The ID of the image with this name. `None` if it does not exist.
     pub(crate) async fn image_id(&self, name: &str) -> Answer<Option<String>> {
         let Backend::Docker(docker) = &self.backend else { return Err(unpacked()) };
-        match docker.inspect_image(name, None::<query::InspectImageOptions>).await.map_err(EngineError::from) {
+        match docker
+            .inspect_image(name, None::<query::InspectImageOptions>)
+            .await
+            .map_err(EngineError::from)
+        {
             Ok(image) => Ok(image.id),
             Err(failure) if failure.trouble == Trouble::Missing => Ok(None),
             Err(failure) => Err(failure),

@@ -464,7 +464,7 @@ fn without_time_limit(docker: &Docker) -> Docker {
 /// The error message to show if no engine answers.
 fn silent(endpoint: &Endpoint, why: &str) -> String {
     let context = endpoint.context.as_ref();
-    let context = context.map_or_else(String::new, |name| format!(" of docker context {name}"));
+    let context = context.map_or_default(|name| format!(" of docker context {name}"));
     let refusal = endpoint.socket().and_then(|path| UnixStream::connect(path).err());
     let is_denied = refusal.is_some_and(|why| why.kind() == std::io::ErrorKind::PermissionDenied);
     let wants_podman = match &endpoint.host {

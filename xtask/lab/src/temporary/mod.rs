@@ -469,7 +469,7 @@ pub fn agent(words: &[&str]) -> anyhow::Result<String> {
     let output = std::process::Command::new(agent_program()?).args(words).output()?;
     let said = String::from_utf8_lossy(&output.stderr);
     anyhow::ensure!(output.status.success(), "quorate {}: {}", words.join(" "), said.trim());
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    Ok(String::from_utf8_lossy_owned(output.stdout))
 }
 
 /// The Tokio runtime that all labs in this process share.

@@ -122,7 +122,7 @@ impl Row {
 
 impl Goal {
     fn text(self) -> String {
-        let ratio = self.ratio.map_or_else(String::new, |it| format!(", {it} x"));
+        let ratio = self.ratio.map_or_default(|it| format!(", {it} x"));
         format!("<= {}{ratio}", number(self.most))
     }
 }

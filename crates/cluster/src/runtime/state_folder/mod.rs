@@ -129,7 +129,7 @@ impl Taken {
 /// # Errors
 /// The directory is in use, belongs to another host, is damaged, or cannot be written.
 pub fn open(path: &Path, host: &HostName) -> Result<StateFolder, StartError> {
-    let absent = |folder: &&Path| !folder.as_os_str().is_empty() && !folder.exists();
+    let absent = |folder: &&Path| !folder.is_empty() && !folder.exists();
     let made: Vec<PathBuf> = path.ancestors().take_while(absent).map(Path::to_owned).collect();
     fs::DirBuilder::new()
         .recursive(true)
@@ -473,7 +473,7 @@ fn rewrite(file: &mut File, text: &[u8]) -> io::Result<()> {
 fn load(folder: &Path, host: &HostName) -> Result<StateIdentity, StartError> {
     let file = folder.join("identity.json");
     let text = match fs::read(&file) {
-        Ok(text) => String::from_utf8_lossy(&text).into_owned(),
+        Ok(text) => String::from_utf8_lossy_owned(text),
         Err(e) if e.kind() == io::ErrorKind::NotFound => {
             if folder.join("etcd").join("member").exists() {
                 return Err(StartError::ForeignData { folder: folder.into() });

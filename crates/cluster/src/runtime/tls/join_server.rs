@@ -5,7 +5,6 @@
 //! size and duration of each request. It also limits the number of connections. At that limit, the
 //! server closes an old connection to accept a new one.
 
-use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -156,7 +155,7 @@ async fn converse(
     let asker = Asker { shown, from };
     let answer = service_fn(move |request: Request<Incoming>| {
         let (agent, asker, refusals) = (Arc::clone(&agent), asker.clone(), Arc::clone(&refusals));
-        async move { Ok::<_, Infallible>(answer(&agent, &asker, request, &refusals).await) }
+        async move { Ok::<_, !>(answer(&agent, &asker, request, &refusals).await) }
     });
     http1::Builder::new()
         .timer(TokioTimer::new())

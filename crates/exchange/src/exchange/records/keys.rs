@@ -86,7 +86,7 @@ pub fn bodies_prefix(from: &HostName) -> String {
 /// Returns the store key for one piece of a body. A body holds the fields of a large export, split
 /// into pieces. `digest` is the hash of all pieces together, in the form `sha256:HEX`.
 pub fn chunk(from: &HostName, digest: &str, number: usize) -> String {
-    let digits = digest.strip_prefix("sha256:").unwrap_or(digest);
+    let digits = digest.trim_prefix("sha256:");
     format!("{}{}/{number:04}", bodies_prefix(from), encode_segment(digits))
 }
 

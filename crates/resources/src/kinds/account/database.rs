@@ -44,7 +44,7 @@ impl Database {
     pub(super) fn read() -> Result<Arc<Database>, String> {
         static LAST: Mutex<Option<Arc<Database>>> = Mutex::new(None);
         let read = |path: &str| match std::fs::read(path) {
-            Ok(bytes) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
+            Ok(bytes) => Ok(String::from_utf8_lossy_owned(bytes)),
             Err(error) => Err(format!("cannot read {path}: {error}; repair that file")),
         };
         let passwd = read(PASSWD)?;

@@ -200,7 +200,7 @@ fn watch(path: &str) -> Watch {
 
 /// Records a mistake unless the tools accept `name` and cannot take it for an option or a number.
 fn check_name(reader: &mut Reader<'_>, field: &'static str, name: &str) {
-    let stem = name.strip_suffix('$').unwrap_or(name);
+    let stem = name.trim_suffix('$');
     let is_valid = name.len() <= NAME_MAX
         && !stem.starts_with(['-', '.'])
         && !stem.bytes().all(|byte| byte.is_ascii_digit())

@@ -76,13 +76,13 @@ fn problem(name: &str, value: Option<&str>) -> Option<&'static str> {
         "permitlisten" => has_port,
         "tunnel" => |device| device.split(':').all(|it| it == "any" || it.parse::<u32>().is_ok()),
         _ if matches!(name, "" | "restrict" | "cert-authority")
-            || PERMISSIONS.contains(&name.strip_prefix("no-").unwrap_or(name)) =>
+            || PERMISSIONS.contains(&name.trim_prefix("no-")) =>
         {
             return value.map(|_| "takes no value");
         }
         _ => return Some("is unknown to sshd"),
     };
-    let inner = value.and_then(|value| value.strip_prefix('"')?.strip_suffix('"'));
+    let inner = value.and_then(|value| value.strip_circumfix('"', '"'));
     match inner.filter(|inner| !inner.replace("\\\"", "").contains('"')) {
         Some(inner) => (!is_valid(inner)).then_some("has a value that sshd rejects"),
         None => Some("needs a value in double quotes"),

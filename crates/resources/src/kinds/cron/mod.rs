@@ -162,7 +162,7 @@ impl UnitFile {
 fn own_text(path: &Path) -> Option<String> {
     let mut bytes = Vec::new();
     open(path).ok()??.read_to_end(&mut bytes).ok()?;
-    bytes.starts_with(MARK.as_bytes()).then(|| String::from_utf8_lossy(&bytes).into_owned())
+    bytes.starts_with(MARK.as_bytes()).then(|| String::from_utf8_lossy_owned(bytes))
 }
 
 async fn status_of(name: &UnitName) -> Result<Status, String> {

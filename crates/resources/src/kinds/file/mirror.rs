@@ -213,7 +213,7 @@ fn lexically_below(path: &Path, managed: &BTreeSet<PathBuf>) -> BTreeSet<PathBuf
     below
         .take_while(|one| one.starts_with(path))
         .filter_map(|one| one.strip_prefix(path).ok())
-        .filter(|below| !below.as_os_str().is_empty())
+        .filter(|below| !below.is_empty())
         .map(Path::to_path_buf)
         .collect()
 }

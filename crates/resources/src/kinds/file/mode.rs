@@ -66,7 +66,7 @@ impl Operation {
 
 impl Mode {
     pub(crate) fn parse(text: &str) -> Option<Mode> {
-        let octal = text.strip_prefix("0o").unwrap_or(text);
+        let octal = text.trim_prefix("0o");
         if octal.bytes().all(|byte| byte.is_ascii_digit()) {
             let bits = u32::from_str_radix(octal, 8).ok()?;
             return (bits <= MODE_MASK).then_some(Mode::Octal(bits));

@@ -145,7 +145,7 @@ impl Root {
     }
 
     fn directory(&mut self, path: &Path) -> io::Result<BorrowedFd<'_>> {
-        if path.as_os_str().is_empty() {
+        if path.is_empty() {
             return Ok(self.top.as_fd());
         }
         if !matches!(&self.last, Some((last, _)) if last == path) {

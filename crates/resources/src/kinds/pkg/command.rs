@@ -36,7 +36,7 @@ pub(super) struct Finished {
 
 impl From<Output> for Finished {
     fn from(ended: Output) -> Self {
-        let output = String::from_utf8_lossy(&[ended.stdout, ended.stderr].concat()).into_owned();
+        let output = String::from_utf8_lossy_owned([ended.stdout, ended.stderr].concat());
         Finished { success: ended.status.success(), output }
     }
 }

@@ -104,7 +104,7 @@ fn key(name: &str, architecture: &str, native: &str) -> String {
 
 /// The spellings of a version: as dnf shows it, without the epoch, and without the release.
 fn spellings(version: &str) -> Vec<String> {
-    let shown = version.strip_prefix("0:").unwrap_or(version);
+    let shown = version.trim_prefix("0:");
     let without_epoch = shown.split_once(':').map_or(shown, |(_, rest)| rest);
     let upstream = without_epoch.rsplit_once('-').map_or(without_epoch, |(start, _)| start);
     let mut spellings = [shown, without_epoch, upstream].map(str::to_owned).to_vec();

@@ -20,7 +20,7 @@ impl State {
             "uninstalled" => Some(State::Uninstalled),
             "newest" => Some(State::Newest),
             _ => {
-                let start = text.strip_suffix('*').unwrap_or(text);
+                let start = text.trim_suffix('*');
                 let is_version = start.starts_with(|c: char| c.is_ascii_digit())
                     && start.chars().all(|c| c.is_ascii_alphanumeric() || ".+-~:_^".contains(c))
                     && !text.ends_with('-');

@@ -96,7 +96,7 @@ impl PackageFile {
         let (name, version) = lines.next()?.split_once(' ')?;
         Some(PackageFile {
             name: name.to_owned(),
-            version: version.strip_prefix("0:").unwrap_or(version).to_owned(),
+            version: version.trim_prefix("0:").to_owned(),
             provides: names_in(lines.next()?),
             mentions: names_in(lines.next()?),
         })

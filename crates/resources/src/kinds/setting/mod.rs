@@ -112,7 +112,7 @@ fn aspects(id: &ResourceId, fields: &Fields) -> Vec<Aspect> {
 /// Users may write a section as it appears in the file.
 fn without_brackets(section: &str) -> &str {
     let section = section.trim();
-    section.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(section).trim()
+    section.strip_circumfix('[', ']').unwrap_or(section).trim()
 }
 
 /// Removes the line break that ends the output of a command.

@@ -176,7 +176,7 @@ fn token(text: &[u8], value: Option<Range<usize>>) -> String {
     let Some(value) = value.map(|range| text[range].trim_ascii()) else {
         return "missing".to_owned();
     };
-    digest(value.strip_prefix(b"=").unwrap_or(value).trim_ascii())
+    digest(value.trim_prefix(b"=").trim_ascii())
 }
 
 /// The text of the JSON object at a path.

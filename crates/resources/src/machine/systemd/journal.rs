@@ -43,7 +43,7 @@ impl JournalEntry {
             return self.field("MESSAGE").to_owned();
         };
         let bytes = numbers.iter().filter_map(|number| u8::try_from(number.as_u64()?).ok());
-        String::from_utf8_lossy(&Vec::from_iter(bytes)).into_owned()
+        String::from_utf8_lossy_owned(Vec::from_iter(bytes))
     }
 
     /// Since 1970.

@@ -8,7 +8,6 @@ mod shown;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 
 use anyhow::Context as _;
 
@@ -72,7 +71,7 @@ pub fn texts(project: &Project, is_draft: bool) -> anyhow::Result<Texts> {
 }
 
 /// Builds the pages and checks them.
-pub fn run(project: &Project, args: &Build, mdbook: MdBook) -> anyhow::Result<ExitCode> {
+pub fn run(project: &Project, args: &Build, mdbook: MdBook) -> anyhow::Result<()> {
     let stamp = provenance::current(project);
     if let Some(why) = args.require_provenance.then(|| unchecked(project)).transpose()?.flatten() {
         return Err(Exit::error(Exit::FAILED, project.hint(&why)));
@@ -99,7 +98,7 @@ pub fn run(project: &Project, args: &Build, mdbook: MdBook) -> anyhow::Result<Ex
         return Err(Exit::error(Exit::FAILED, wrong.join("\n       ")));
     }
     println!("built   {}", out.join("index.html").display());
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 /// Builds the pages for an author who is still writing. Blocks without a record say so.

@@ -76,7 +76,7 @@ pub(super) fn entry(project: &Project, trial: &Trial) -> Option<PageEntry> {
         label: block.shown_at.and_then(|line| labels.remove(&line)).map(|label| label.text),
         margin: block
             .shown_at
-            .map_or_else(String::new, |line| comments::margin_for(&chapter.source.lines, line)),
+            .map_or_default(|line| comments::margin_for(&chapter.source.lines, line)),
     };
     let file = chapter.source.at(0).file.to_string();
     let bytes = project.limit().read(&project.root().join(&file)).unwrap_or_default();

@@ -62,7 +62,7 @@ impl Words {
         static WORD: LazyLock<Regex> =
             LazyLock::new(|| Regex::new(r#"(?:[^\s"']|"[^"]*"|'[^']*')+"#).expect("a constant"));
         let inner = code.info.split_once('{').filter(|_| braces::has_old_key(code));
-        let inner = inner.map_or("", |(_, inner)| inner.strip_suffix('}').unwrap_or(inner));
+        let inner = inner.map_or("", |(_, inner)| inner.trim_suffix('}'));
         Words(WORD.find_iter(inner).map(|word| word.as_str().to_owned()).collect())
     }
 
@@ -111,7 +111,7 @@ impl Old {
         let other = Vec::from_iter(Part::fences(&lines).filter(|code| !is_block(code)));
         for (index, (line, at)) in lines.iter().zip(origins).enumerate() {
             let is_in_other = other.iter().any(|code| (code.span.0..code.span.1).contains(&index));
-            let target = line.strip_prefix("{{#include ").and_then(|it| it.strip_suffix("}}"));
+            let target = line.strip_circumfix("{{#include ", "}}");
             let target = target.map(|target| beside(path, target.trim()));
             match target.filter(|target| !is_in_other && read(target).is_ok()) {
                 Some(target) => {
@@ -142,7 +142,7 @@ impl Old {
 
     pub(super) fn header(&self) -> Option<toml::Table> {
         let first = self.source.lines.first()?.trim();
-        let keys = first.strip_prefix(CHAPTER_HEADER)?.strip_suffix("-->")?;
+        let keys = first.strip_circumfix(CHAPTER_HEADER, "-->")?;
         crate::document::header::keys_of_page(keys, &self.source.at(0))
             .ok()
             .filter(|_| !marks::is_mark(keys))

@@ -297,7 +297,7 @@ impl Machines {
                 let words = text.split_whitespace().filter(|word| !word.contains("/dev/"));
                 for word in joined(&Vec::from_iter(words).join(" ")).split(is_sign) {
                     // A placeholder such as `<node1-ip>` names its machine too.
-                    let word = word.strip_suffix("-ip").unwrap_or(word);
+                    let word = word.trim_suffix("-ip");
                     if stem(word).is_some_and(|own| stems.iter().any(|stem| stem == own)) {
                         self.add_unless_known(word);
                     }

@@ -50,7 +50,7 @@ impl Site {
             return site;
         };
         let start = if first.is_dir() { first.join(shared::FILE) } else { first.clone() };
-        let start = start.strip_prefix(".").unwrap_or(&start).to_string_lossy();
+        let start = start.trim_prefix(".").to_string_lossy();
         site.settings = first.is_dir().then(|| start.to_string());
 
         for depth in 0..=DEPTH_MAX {

@@ -72,7 +72,7 @@ pub(crate) fn examples<'l>(
     let example = |at: usize| {
         let paired = pairs.iter().position(|checked| *checked == Checked::By(at));
         let line = paired.or_else(|| masked.iter().position(|line| all.fits(at, line)))?;
-        Some(&real[line]).filter(|_| masked[line] != "...")
+        (masked[line] != "...").then_some(&real[line])
     };
     (0..patterns.len()).map(example).collect()
 }

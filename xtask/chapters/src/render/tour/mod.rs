@@ -230,7 +230,7 @@ pub(crate) fn command(project: &Project, chapter: &Chapter) -> Option<String> {
     let mut command = "quorate-book".to_owned();
     let folder = project.folder();
     let inside = git::checkout(project).and_then(|top| folder.strip_prefix(top).ok());
-    if let Some(path) = inside.filter(|path| !path.as_os_str().is_empty()) {
+    if let Some(path) = inside.filter(|path| !path.is_empty()) {
         command.push_str(&format!(" --book {}", as_word(&path.to_string_lossy())));
     }
     command.push_str(&format!(" tour --chapter {name}"));

@@ -1,8 +1,6 @@
 //! `cluster kill`, `stop`, `start`, `restart`, `pause` and `unpause`: changes the state of several
 //! nodes at once.
 
-use std::process::ExitCode;
-
 use futures_util::future::join_all;
 
 use super::{hosts, marker};
@@ -23,7 +21,7 @@ pub(crate) async fn power(
     named: &[String],
     power: Power,
     ui: &Ui,
-) -> anyhow::Result<ExitCode> {
+) -> anyhow::Result<()> {
     let nodes = find::nodes(engine, cluster, named).await?;
     let names: Vec<String> = nodes.iter().map(|(node, _)| node.clone()).collect();
     let starts = matches!(power, Power::Start | Power::Restart);
@@ -50,7 +48,7 @@ pub(crate) async fn power(
         partition::again(engine, cluster, &names).await?;
     }
     if failed.is_empty() {
-        return Ok(ExitCode::SUCCESS);
+        return Ok(());
     }
     let code = if failed.len() == nodes.len() { Exit::FAILED } else { Exit::PARTIAL };
     Err(Exit::error(code, format!("not {past}: {}", failed.join("; "))))

@@ -141,7 +141,7 @@ impl Reader {
             self.last.remove(&file);
             return Some(Event::Changed { file, text: None });
         }
-        let text = String::from_utf8_lossy(&fs::read(path).ok()?).into_owned();
+        let text = String::from_utf8_lossy_owned(fs::read(path).ok()?);
         if self.last.insert(file, text.clone()).is_some_and(|last| last == text) {
             // An agent writes only changes, so an earlier event has read this version too soon.
             self.unread += usize::from(event.mask.contains(AddWatchFlags::IN_MOVED_TO));

@@ -4,8 +4,6 @@
 //! cannot read a service by pointing its own name at this machine. The allowed names are
 //! 127.0.0.1, `localhost`, and those like `shop.localhost`. TLS passes unchanged and unchecked.
 
-use std::convert::Infallible;
-
 use axum::body::Body;
 use axum::response::{IntoResponse as _, Response};
 use hyper::body::Incoming;
@@ -67,7 +65,7 @@ struct Proxy {
 }
 
 impl Proxy {
-    async fn answer(&self, request: Request<Incoming>) -> Result<Response, Infallible> {
+    async fn answer(&self, request: Request<Incoming>) -> Result<Response, !> {
         let header = |name| Some(request.headers().get(name)?.to_str().unwrap_or_default());
         let asked = header(header::HOST).unwrap_or("localhost").to_owned();
         if !self.address.allows(&asked, header(header::ORIGIN)) {

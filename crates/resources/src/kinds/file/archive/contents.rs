@@ -138,7 +138,7 @@ impl<'a> Lister<'a> {
     }
 
     fn selects(&mut self, path: &Path) -> bool {
-        if path.as_os_str().is_empty() {
+        if path.is_empty() {
             return false;
         }
         let is_included = self.selection.include.is_empty() || self.include.cover(path);

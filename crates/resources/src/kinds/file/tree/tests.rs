@@ -232,12 +232,12 @@ fn carry_out(model: &mut Model, source: &Model, step: &Step) -> Result<(), Strin
     let path = step.path();
     let inside = path.components().all(|part| matches!(part, std::path::Component::Normal(_)));
     let parent = path.parent().unwrap();
-    let reachable = parent.as_os_str().is_empty()
+    let reachable = parent.is_empty()
         || parent
             .ancestors()
-            .filter(|above| !above.as_os_str().is_empty())
+            .filter(|above| !above.is_empty())
             .all(|above| matches!(model.get(above), Some(Node::Directory(_))));
-    if !inside || path.as_os_str().is_empty() || !reachable {
+    if !inside || path.is_empty() || !reachable {
         return Err(format!("{step:?} leads outside"));
     }
     let there = model.get(path).cloned();
@@ -280,14 +280,14 @@ fn trees(special: bool) -> impl Strategy<Value = Model> {
         let mut model = Model::new();
         for (parts, node) in entries {
             let path: PathBuf = parts.iter().collect();
-            for above in path.parent().unwrap().ancestors().filter(|a| !a.as_os_str().is_empty()) {
+            for above in path.parent().unwrap().ancestors().filter(|a| !a.is_empty()) {
                 model.entry(above.into()).or_insert(Node::Directory(0o755));
             }
             model.insert(path, node);
         }
         let paths: Vec<PathBuf> = model.keys().cloned().collect();
         for path in paths {
-            let mut above = path.ancestors().skip(1).filter(|one| !one.as_os_str().is_empty());
+            let mut above = path.ancestors().skip(1).filter(|one| !one.is_empty());
             if !above.all(|one| matches!(model.get(one), Some(Node::Directory(_)))) {
                 model.remove(&path);
             }

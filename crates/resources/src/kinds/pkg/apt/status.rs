@@ -31,7 +31,7 @@ pub(super) fn look() -> Result<Arc<Database>, String> {
 fn read(path: impl AsRef<Path>) -> Result<String, String> {
     let path = path.as_ref();
     match std::fs::read(path) {
-        Ok(bytes) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
+        Ok(bytes) => Ok(String::from_utf8_lossy_owned(bytes)),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(String::new()),
         Err(error) => Err(format!(
             "cannot read {}: {}; check the file and its permissions",

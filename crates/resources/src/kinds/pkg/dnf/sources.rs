@@ -33,7 +33,7 @@ pub(in crate::kinds::pkg) fn shared_section<'a>(text: &'a str, other: &str) -> O
 }
 
 fn sections(text: &str) -> impl Iterator<Item = &str> {
-    text.lines().filter_map(|line| line.trim().strip_prefix('[')?.strip_suffix(']'))
+    text.lines().filter_map(|line| line.trim().strip_circumfix('[', ']'))
 }
 
 /// dnf fails if it has no enabled repository.

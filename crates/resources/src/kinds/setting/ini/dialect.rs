@@ -93,7 +93,7 @@ impl Patterns {
         self.0.split_whitespace().any(|pattern| {
             let Some((first, rest)) = pattern.split_once('*') else { return pattern == text };
             let (middle, last) = rest.rsplit_once('*').unwrap_or(("", rest));
-            let inner = text.strip_prefix(first).and_then(|text| text.strip_suffix(last));
+            let inner = text.strip_circumfix(first, last);
             inner.is_some_and(|inner| {
                 middle.split('*').try_fold(inner, |it, part| Some(it.split_once(part)?.1)).is_some()
             })
