@@ -23,8 +23,9 @@ pub const KEPT_SECONDS: u64 = 30 * DAY_SECONDS;
 const DAY_SECONDS: u64 = 24 * 3600;
 /// The longest command. Its event holds all of it.
 pub const COMMAND_BYTES_MAX: usize = 8 << 10;
-/// The largest package that travels through the store. The voters keep it in memory.
-pub const PACKAGE_BYTES_MAX: usize = 32 << 20;
+/// The largest package that travels through the store. The voters keep it in memory. Our own has
+/// about 30 MiB, with its etcd.
+pub const PACKAGE_BYTES_MAX: usize = 64 << 20;
 /// Keeps other sealed data from passing for a job.
 const CONTEXT: &[u8] = b"job";
 
