@@ -8,6 +8,8 @@ use crate::fleet::CommandError;
 use crate::fleet::connection::portable::PortableLogin;
 use crate::fleet::connection::{Connected, Login, Target, block_on, logins, parse_name};
 use crate::fleet::recipient::Recipient;
+use crate::protocol::socket;
+use quorate_cluster::requests::{Answer, Request};
 
 /// The flags that choose a cluster.
 #[derive(clap::Args, Clone)]
@@ -86,14 +88,28 @@ impl Connection {
         self.seeds.is_empty() && !has_login && !self.which.means_an_agent()
     }
 
-    /// Connects to the store of [`Connection::target`].
+    /// Connects to the store of [`Connection::cluster_target`].
     pub(super) async fn open(&self) -> Result<Connected, CommandError> {
-        self.login().open(self.target()?).await
+        self.login().open(self.cluster_target()?).await
+    }
+
+    /// Like [`Connection::target`], for a command that needs a cluster. A login comes before a
+    /// standalone agent, which the package also starts on an operator's own machine.
+    pub(super) fn cluster_target(&self) -> Result<Target, CommandError> {
+        let target = self.target()?;
+        if let Target::Agent(folder) = &target
+            && !self.which.is_selected()
+            && !logins().is_empty()
+            && let Ok(Answer::Alone) = socket::ask_cluster(folder, &Request::StoreAccess)
+        {
+            return self.login().remembered(None);
+        }
+        Ok(target)
     }
 
     /// Finds who carries out a request. A standalone agent can be that too.
-    pub(super) fn recipient(&self) -> Result<Recipient, CommandError> {
-        match self.target()? {
+    pub(super) fn recipient(&self, target: Target) -> Result<Recipient, CommandError> {
+        match target {
             Target::Agent(folder) => Ok(Recipient::Agent(folder)),
             target => block_on(async {
                 let connected = self.login().open(target).await?;

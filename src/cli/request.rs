@@ -27,7 +27,7 @@ Exit codes:
 
 /// Sends a request to the local agent, or else to a voter. A rejected request is an error.
 pub(super) fn ask(connection: &Connection, request: &Request) -> Result<Answer, CommandError> {
-    block_on(connection.recipient()?.site(request.clone()))
+    block_on(connection.recipient(connection.target()?)?.site(request.clone()))
 }
 
 /// Like [`ask`], for a request that only reads. Without an agent, the command reads the store.

@@ -10,7 +10,7 @@ use nix::sys::signal::Signal;
 use quorate::cluster::etcd_store::{Access, Endpoints, EtcdStore};
 use quorate::store::{Change, Op, Store as _, Txn};
 use support::host::{Host, healthy};
-use support::{Agent, PROGRAM, Role, Said};
+use support::{Agent, PROGRAM, Role, Said, Site};
 
 /// A cluster with TLS, and the files of a machine that is not part of it.
 struct Secure {
@@ -139,6 +139,26 @@ fn deployer_may_deploy_until_it_is_revoked() {
     cluster.on_host(&["cluster", "auth", "revoke", &name]).exits(0);
     cluster.deploy("four", &[]).exits(1).says("the certificate of this machine was revoked");
     cluster.deploy("four", &["--token-file", text(&token)]).exits(1);
+}
+
+/// The package starts such an agent on the operator's own machine.
+#[test]
+#[ignore = "needs etcd"]
+fn standalone_agent_does_not_hide_a_login() {
+    let (cluster, _agent) = Secure::start();
+    let token = cluster.token(&["--deployer"]);
+    cluster.deploy("one", &["--token-file", text(&token)]).exits(0);
+
+    let laptop = Site::new();
+    let graph = laptop.write("site.yaml", "graph: own\n");
+    let standalone = laptop.agent(&["yaml", text(&graph)]);
+    standalone.role(Role::Standalone);
+    let run =
+        |words: &[&str]| Said::run(cluster.command(words).env("STATE_DIRECTORY", laptop.state()));
+    run(&["status"]).exits(0).says("standalone");
+    run(&["deploy", "status"]).exits(0).says("h1");
+    run(&["cluster", "status"]).exits(0).says("h1");
+    run(&["deploy", "status", "--prefix", text(&laptop.state())]).exits(1).says("is standalone");
 }
 
 #[test]

@@ -140,7 +140,7 @@ pub(super) fn run(args: &Args) -> CommandResult {
 /// Sends a request about the cluster to the local agent, or else to a voter. Fails if the agent is
 /// not in a cluster or rejects the request.
 fn ask(connection: &Connection, request: &Request) -> Result<(Recipient, Answer), CommandError> {
-    let recipient = connection.recipient()?;
+    let recipient = connection.recipient(connection.cluster_target()?)?;
     let answer = block_on(recipient.cluster(request.clone()))?;
     Ok((recipient, answer))
 }

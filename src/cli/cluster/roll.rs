@@ -77,7 +77,7 @@ pub(super) struct Args {
 
 /// Runs the command.
 pub(super) fn run(args: &Args) -> CommandResult {
-    let recipient = args.connection.recipient()?;
+    let recipient = args.connection.recipient(args.connection.cluster_target()?)?;
     may_begin(&recipient, &args.pace)?;
     if args.dry_run {
         let restart = args.pace.restart(&recipient, args.json);

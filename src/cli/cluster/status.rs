@@ -94,7 +94,7 @@ pub(super) struct Args {
 
 /// Runs the command. The exit code tells whether the cluster has a quorum.
 pub(super) fn run(args: &Args) -> CommandResult {
-    let report = match args.connection.target()? {
+    let report = match args.connection.cluster_target()? {
         Target::Agent(folder) => match ask_in(&folder, &Request::Status)? {
             Answer::Status(report) => *report,
             _ => return Err(unexpected()),

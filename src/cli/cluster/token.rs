@@ -146,7 +146,7 @@ async fn create(args: &Args) -> Result<NewToken, CommandError> {
         labels: args.label.iter().cloned().collect::<BTreeMap<_, _>>(),
     };
     let mut connected = None;
-    let mut made = match args.connection.target()? {
+    let mut made = match args.connection.cluster_target()? {
         Target::Agent(folder) if args.deployer => {
             of_agent(&folder, &Request::DeployerToken { seconds, uses })?
         }
