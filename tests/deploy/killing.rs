@@ -81,6 +81,7 @@ mod timing {
 
     use super::*;
 
+    // tier: long
     #[test]
     #[ignore = "needs etcd"]
     fn killed_upload_is_not_noticed_and_is_removed_by_the_next() {

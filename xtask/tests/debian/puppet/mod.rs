@@ -19,6 +19,7 @@ pub(crate) fn run(nodes: &Nodes, host: &str, script: &str) -> String {
     nodes.cluster(&["exec", host, "--timeout", "1500s", "--", "bash", "-c", &script])
 }
 
+// tier: long
 #[test]
 #[ignore = "needs a container engine"]
 fn engine_disk_is_as_after_puppet() {

@@ -22,6 +22,7 @@ fn engine_first_screen_has_the_name_and_a_button_to_run() {
     assert_eq!(page.value(is_seen), true);
 }
 
+// tier: long
 #[test]
 #[ignore = "needs a container engine, needs Chromium"]
 fn engine_edited_export_reaches_other_hosts() {
