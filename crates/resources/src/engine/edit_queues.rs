@@ -1,8 +1,9 @@
 //! Lets the edits of one file run in the order of their ranks. Those that are ready start together,
 //! so that the agent can give them one read and one write.
 //!
-//! Each edit causes an event for all others. If the first pending edit always went next, a file
-//! with n new lines would need n² runs. So the queue moves on to its end before it starts over.
+//! The first pending edit goes next. But each write causes an event for all others, so a file with
+//! n new lines would need n² runs. A pass that has written therefore moves on to the end of the
+//! queue before it starts over.
 //!
 //! The order uses no edges. With edges, one failed `line` would block all later ones, including one
 //! that revokes somebody's access.
@@ -37,6 +38,8 @@ struct FileQueue {
     running: BTreeSet<usize>,
     /// The place after that of the last run.
     next_place: usize,
+    /// Whether this pass has changed the file. Otherwise, an event may mean that others have.
+    has_written: bool,
     /// The slot that may start.
     holder: Option<usize>,
 }
@@ -56,6 +59,13 @@ impl VertexState {
 }
 
 impl EditQueues {
+    /// Notes that the run of a vertex has made a change.
+    pub(super) fn note_write(&mut self, slot: usize) {
+        if let Some(seat) = self.seats.get(&slot) {
+            self.queues[seat.queue].has_written = true;
+        }
+    }
+
     /// The edit that follows this one in its file.
     pub(super) fn follower(&self, slot: usize) -> Option<usize> {
         let seat = self.seats.get(&slot)?;
@@ -94,7 +104,7 @@ impl Engine {
     pub(super) fn edits_woken_with(&self, at: usize) -> Vec<usize> {
         let Some(seat) = self.edits.seats.get(&at) else { return Vec::new() };
         let queue = &self.edits.queues[seat.queue];
-        if !queue.is_idle() {
+        if !queue.running.is_empty() || queue.pending.contains(&seat.place) {
             return Vec::new();
         }
 
@@ -128,6 +138,10 @@ impl Engine {
     pub(super) fn start_with_next_edits(&mut self, now: Timestamp, at: usize) {
         self.start(now, at);
         let Some(&Seat { queue, mut place }) = self.edits.seats.get(&at) else { return };
+        if place < self.edits.queues[queue].next_place {
+            self.edits.queues[queue].has_written = false;
+        }
+
         while self.slots[at].may_run_in_group()
             && let Some(&next) = self.edits.queues[queue].pending.range(place + 1..).next()
         {
@@ -147,13 +161,14 @@ impl Engine {
         while let Some(changed) = self.edits.changed.pop_first() {
             let queue = &mut self.edits.queues[changed];
             if queue.is_idle() {
-                queue.next_place = 0;
+                queue.has_written = false;
             }
 
             // An edit that waits for a predecessor may wait for an earlier edit.
             let is_free =
                 |place: &&usize| self.slots[queue.members[**place]].unfinished_predecessors == 0;
-            let next = queue.pending.range(queue.next_place..).next().filter(is_free);
+            let from = if queue.has_written { queue.next_place } else { 0 };
+            let next = queue.pending.range(from..).next().filter(is_free);
             let next = next.or(queue.pending.first()).filter(|_| queue.running.is_empty());
             let holder = next.map(|place| queue.members[*place]);
 

@@ -67,6 +67,9 @@ impl Engine {
             // work or failed, so count the event against the rate limit after all.
             bucket.take_in_advance(now);
         }
+        if matches!(end.result, Ok(Outcome::Changed(_))) {
+            self.edits.note_write(at);
+        }
         match end.result {
             Ok(outcome) if ended.timed_out => self.timed_out(now, at, &ended, &outcome),
             Err(_) if ended.timed_out => self.timed_out(now, at, &ended, &Outcome::Unchanged),

@@ -3,6 +3,7 @@
 mod braking;
 mod catalogs;
 mod checks;
+mod edit_queues;
 mod graph_changes;
 mod meta_parameters;
 mod model;
