@@ -206,8 +206,11 @@ fn touched(before: &Tree, after: &Tree) -> BTreeSet<String> {
     changed.map(|name| name.split('/').next().unwrap_or(name).to_owned()).collect()
 }
 
-/// The same names, for the resources that a preview mentions.
+/// The same names, for the resources of which a preview announces a change.
 fn named_in(preview: &str, host: &str) -> BTreeSet<String> {
+    // A crash can leave an entry in the ledger without its change.
+    let changes = preview.lines().filter(|line| !line.ends_with("nothing to undo"));
+    let preview = String::from_iter(changes);
     let resources = [
         (format!("/{host}/a]"), "a"),
         (format!("/{host}/b]"), "b"),
