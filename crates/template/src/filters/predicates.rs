@@ -89,7 +89,6 @@ fn boolean<'v>(run: &mut Run<'v>, of: &Val<'v>, _: Given<'_, 'v>) -> Found<'v> {
             );
             is(false)
         }
-        None if matches!(of, Val::None) => Ok(Val::None),
         None => is(run.equal(of, &Val::Int(1))?),
     }
 }
