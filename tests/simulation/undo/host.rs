@@ -21,7 +21,7 @@ use serde_json::json;
 use super::kinds::{self, ORIGINAL, State};
 use super::operator::StoredDeploy;
 use super::promise::{Provenance, check_same_plan, check_settled};
-use super::site::{COMMANDS, Edition, KEY, OBJECTS, Object, PACKAGE, SPARE_KEY, Traits, object_of};
+use super::site::{COMMANDS, KEY, OBJECTS, Object, PACKAGE, SPARE_KEY, Traits, object_of};
 
 /// A host that needs more runs than this after one change does not come to rest.
 const RUNS_MAX: usize = 1000;
@@ -230,7 +230,7 @@ impl Host {
     }
 
     /// The objects whose past a dry run of these entries announces.
-    pub(super) fn forecast(&self, mut entries: Vec<Entry>, site: &Edition) -> BTreeSet<Object> {
+    pub(super) fn forecast(&self, mut entries: Vec<Entry>) -> BTreeSet<Object> {
         entries.retain(Entry::is_waiting);
         let mut returning = BTreeSet::new();
         for mut entry in entries {
@@ -238,7 +238,7 @@ impl Host {
                 entry.fate = Fate::Due(Reason::Confirmed);
             }
             let object = object_of(&entry.owner.id());
-            let (effect, _) = kinds::undo(&entry, self.objects[object], site);
+            let (effect, _) = kinds::undo(&entry, self.objects[object]);
             let origin = match self.open_entry(&entry.claim.object, &Part::Existence) {
                 Some(existence) if existence.before == false => ObjectOrigin::CreatedAndLeaves,
                 _ => ObjectOrigin::Found,
@@ -546,7 +546,7 @@ impl Host {
     /// Returns the next fate of the entry.
     fn undo(&mut self, entry: &Entry) -> Fate {
         let object = object_of(&entry.owner.id());
-        let (effect, next) = kinds::undo(entry, self.objects[object], &self.deploy.edition);
+        let (effect, next) = kinds::undo(entry, self.objects[object]);
         self.trace(format_args!("  {effect:?}: {:?} becomes {next:?}", self.objects[object]));
         match effect {
             ledger::Effect::Undone(_) | ledger::Effect::Harmful(..) => {

@@ -4,7 +4,7 @@
 use quorate::kind::ledger::{Effect, Entry, Fate, PUT_BACK, Part, Reason, UndoHarm};
 use serde_json::{Value as Json, json};
 
-use super::site::{COMMANDS, Edition, LOGIN_KEY, MEMBERSHIP, Object, PACKAGE, SERVICE, object_of};
+use super::site::{COMMANDS, LOGIN_KEY, MEMBERSHIP, Object, PACKAGE, SERVICE, object_of};
 
 /// The content of a file, or the version of a package. Other objects are [`ORIGINAL`] while they
 /// exist or run. `None` if the object is missing or stopped.
@@ -70,7 +70,7 @@ pub(super) fn written_part(object: Object, existence: &Entry) -> Option<Part> {
 }
 
 /// What the undo of an entry does to an object in the state `now`, and the state after it.
-pub(super) fn undo(entry: &Entry, now: State, site: &Edition) -> (Effect, State) {
+pub(super) fn undo(entry: &Entry, now: State) -> (Effect, State) {
     let object = object_of(&entry.owner.id());
     let is_rollback = entry.fate == ROLLBACK;
     let before = &entry.before;
@@ -84,7 +84,6 @@ pub(super) fn undo(entry: &Entry, now: State, site: &Edition) -> (Effect, State)
         (SERVICE, _) => (Effect::Undone(["stop", "stopped"]), None),
         (LOGIN_KEY, _) if is_rollback && before["line"].is_string() => (REOPENED, ORIGINAL),
         (LOGIN_KEY, _) => (REMOVED, None),
-        (MEMBERSHIP, _) if *before == true && site.lists_all_groups() => (Effect::Nothing, now),
         (MEMBERSHIP, _) => undo_membership(before, now, is_rollback),
         (PACKAGE, _) if old_value.is_none() || now.is_none() => (Effect::Nothing, now),
         (PACKAGE, _) if !is_rollback => (Effect::Kept("version stays".to_owned()), now),
@@ -105,12 +104,10 @@ pub(super) fn undo(entry: &Entry, now: State, site: &Edition) -> (Effect, State)
 fn undo_membership(before: &Json, now: State, is_rollback: bool) -> (Effect, State) {
     if *before == false {
         (RESTORED, None)
-    } else if *before == json!([]) || now.is_some() {
+    } else if *before == true || *before == json!([]) || now.is_some() {
         (Effect::Nothing, now)
     } else if is_rollback {
         (REOPENED, ORIGINAL)
-    } else if *before == true {
-        (Effect::Nothing, now)
     } else {
         (Effect::Withheld("it stays out of sudo".to_owned()), now)
     }

@@ -101,6 +101,12 @@ fn rollback_past_a_given_group_does_not_keep_it() {
     simulate_twins(1969, false);
 }
 
+/// The undo has waited while one deploy took the user out of the group, and the next dropped it.
+#[test]
+fn late_rollback_gives_no_revoked_group_back() {
+    simulate(785, false);
+}
+
 /// A host that follows deploys has no graph file that could be empty.
 #[test]
 fn faults_cause_each_hold_of_a_deployed_host() {

@@ -221,7 +221,7 @@ impl Operator {
         let last = host.ledger.basis.as_ref();
         let revision = Undoer::preview(&host.ledger.entries, last, &inputs, &next.edition).revision;
 
-        self.announced.extend(host.forecast(revision.changed.clone(), &next.edition));
+        self.announced.extend(host.forecast(revision.changed.clone()));
         // No host can know that a pending run will yet replace a past.
         self.announced.extend(OBJECTS.filter(|it| host.objects[*it] == host.past[*it]));
         // Only a host that answers can report a return.

@@ -75,7 +75,7 @@ impl Host {
     pub(super) fn note_confirmation(&mut self, shown: &[u64]) {
         // `quorate undo` shows what each undo would do.
         let entries = shown.iter().map(|n| self.ledger.entries[n].clone());
-        self.announced.extend(self.forecast(entries.collect(), &self.deploy.edition));
+        self.announced.extend(self.forecast(entries.collect()));
         for n in shown.iter().filter(|n| self.ledger.entries[*n].is_waiting()) {
             self.ledger.provenance.entry(*n).and_modify(|it| it.is_allowed = true);
         }

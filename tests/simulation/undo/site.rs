@@ -140,11 +140,6 @@ impl Edition {
         &RESOURCES[object][self.variant][self.naming]
     }
 
-    /// Whether it declares the user, with `membership: inclusive`.
-    pub(super) fn lists_all_groups(&self) -> bool {
-        !self.has_empty_role && self.objects.contains(&MEMBERSHIP) && self.variant < 2
-    }
-
     pub(super) fn wanted(&self, object: Object) -> State {
         kinds::wanted(object, self.variant)
     }

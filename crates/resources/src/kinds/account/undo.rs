@@ -94,10 +94,9 @@ fn steps(name: &str, field: &str, before: &Json, database: &Database) -> Vec<Ste
                 .map(|it| member("--add", it))
                 .collect()
         }
-        (_, Json::Bool(was_member)) => {
-            let option = if *was_member { "--add" } else { "--delete" };
+        (_, Json::Bool(false)) => {
             let group = field.strip_prefix(MEMBER).filter(|it| database.groups.contains_key(*it));
-            Vec::from_iter(group.map(|group| member(option, group)))
+            Vec::from_iter(group.map(|group| member("--delete", group)))
         }
         _ => Vec::new(),
     }
@@ -128,7 +127,6 @@ fn withheld_access(name: &str, field: &str, earlier: &Json, database: &Database)
             let left = Vec::from_iter(groups.iter().filter_map(Json::as_str).filter(is_left));
             (!left.is_empty()).then(|| format!("it stays out of {}", listed(left.iter())))
         }
-        (_, Json::Bool(true)) => Some(format!("it stays out of {}", field.strip_prefix(MEMBER)?)),
         _ => None,
     }
 }
@@ -161,13 +159,6 @@ fn effect_of_staying(name: &str, database: &Database, job: &Job) -> Effect {
         }
         _ => Effect::Nothing,
     }
-}
-
-/// Whether the site goes on declaring the user of this undo, with `membership: inclusive`.
-fn lists_all_groups(job: &Job) -> bool {
-    let id = job.entry.owner.id();
-    let declared = job.cx.in_graph.graph.fields_of(&id).map(|fields| Wanted::read(&id, fields));
-    matches!(declared, Some(Ok(Wanted { groups: Some(_), membership: Membership::Inclusive, .. })))
 }
 
 #[derive(Debug)]
@@ -280,6 +271,8 @@ impl Undo for Users {
                 return Ok(effect_of_staying(name, &database, job));
             }
             Part::Field(_) if !database.users.contains_key(name) => return Ok(Effect::Nothing),
+            // Only a complete list of groups ends a membership, so only its undo brings one back.
+            Part::Field(_) if job.entry.before == true => return Ok(Effect::Nothing),
             Part::Field(field) => {
                 let declared = job.entry.owner.fields.get(field).and_then(Json::as_str);
                 let now = value(name, part, &database);
@@ -290,11 +283,6 @@ impl Undo for Users {
                 }
                 if let Some(what) = withheld_access(name, field, &job.entry.before, &database) {
                     if job.cx.in_graph.graph.fields_of(&id).is_some_and(ledger::removes) {
-                        return Ok(Effect::Nothing);
-                    }
-                    // The site has dropped the group in order to end this membership. After a
-                    // rollback, a complete list of groups decides about it.
-                    if job.entry.before == true && (!job.is_rollback() || lists_all_groups(job)) {
                         return Ok(Effect::Nothing);
                     }
                     if !job.is_rollback() {
