@@ -236,11 +236,18 @@ struct Pkg {
     declared_downgrade: Option<bool>,
     /// The digest of the host's packages and lists when `state: newest` was last confirmed.
     newest_at: Mutex<Option<u64>>,
+    /// The change that the last dry run has found, with the digest of the host before that run.
+    preview: Mutex<Option<(Option<u64>, Outcome)>>,
 }
 
 impl Pkg {
     fn new(goal: Goal) -> Self {
-        Pkg { goal, declared_downgrade: None, newest_at: Mutex::new(None) }
+        Pkg {
+            goal,
+            declared_downgrade: None,
+            newest_at: Mutex::new(None),
+            preview: Mutex::new(None),
+        }
     }
 
     fn file(&self) -> Option<PathBuf> {
@@ -285,6 +292,30 @@ impl Resource for Pkg {
 
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
         downgrade::note(&self.goal.name, self.declared_downgrade, cx).await?;
+        if cx.apply {
+            return self.reach_goal(cx).await;
+        }
+
+        // Each simulation of dnf writes to a watched directory, and so causes another run.
+        let digest = self.observe();
+        let last = self.preview.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        if let Some((last_digest, outcome)) = last
+            && last_digest == digest
+        {
+            return Ok(outcome);
+        }
+
+        let outcome = self.reach_goal(cx).await?;
+        if outcome != Outcome::Unchanged {
+            let preview = Some((digest, outcome.clone()));
+            *self.preview.lock().unwrap_or_else(PoisonError::into_inner) = preview;
+        }
+        Ok(outcome)
+    }
+}
+
+impl Pkg {
+    async fn reach_goal(&self, cx: &Context) -> Result<Outcome, String> {
         let Some(path) = &self.goal.file else { return self.converge(cx).await };
 
         let name = self.goal.name.clone();
@@ -297,9 +328,7 @@ impl Resource for Pkg {
             Err(error) => Err(format!("{path} {error}")),
         }
     }
-}
 
-impl Pkg {
     async fn install_file(&self, file: &PackageFile, cx: &Context) -> Result<Outcome, String> {
         let goal = file.with_version(self.goal.clone());
         let pkg = Pkg { declared_downgrade: self.declared_downgrade, ..Pkg::new(goal) };
