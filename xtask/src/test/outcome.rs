@@ -90,7 +90,7 @@ impl Outcome {
 ///
 /// - libtest: `test result: ok. 3 passed; 0 failed; …`
 /// - The toolkit: `3 passed, 0 failed`
-/// - Examples and book chapters: `1 of 9 blocks drifted, 8 matched, …`
+/// - Examples and book chapters: `1 of 9 blocks drifted, 8 matched in 12 s, …`
 fn counts_of_line(line: &str) -> Option<Counts> {
     let line = line.trim();
     if let Some(rest) = line.strip_prefix("test result: ") {
@@ -101,7 +101,7 @@ fn counts_of_line(line: &str) -> Option<Counts> {
             skipped: number(&parts, "ignored").unwrap_or(0),
         });
     }
-    let parts: Vec<&str> = line.split(", ").collect();
+    let parts: Vec<&str> = line.split(", ").flat_map(|part| part.split(" in ")).collect();
     if let (Some(passed), Some(failed), 2) =
         (number(&parts, "passed"), number(&parts, "failed"), parts.len())
     {
@@ -201,8 +201,11 @@ mod tests {
             (broke, Some((1, 2, 0))),
             ("7 passed, 1 failed", Some((7, 1, 0))),
             ("  7 passed, 1 failed  ", Some((7, 1, 0))),
-            ("1 of 9 blocks drifted, 8 matched, 2 hidden, 0 not run, 12 s", Some((8, 1, 0))),
-            ("0 of 9 blocks drifted, 5 matched, 2 chapters cannot run here", Some((5, 0, 2))),
+            ("1 of 9 blocks drifted, 8 matched in 12 s, 2 hidden, 0 not run", Some((8, 1, 0))),
+            (
+                "0 of 9 blocks drifted, 5 matched in 3 s, 2 chapters cannot run here",
+                Some((5, 0, 2)),
+            ),
             ("one of 9 blocks drifted, 8 matched", None),
             ("1 chapter needed a second try: addresses", None),
             ("2 chapters needed a second try: addresses, tokens", None),
