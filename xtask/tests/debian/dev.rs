@@ -294,7 +294,7 @@ fn engine_dev_forgets_the_history_of_a_site() {
     fs::remove_dir_all(dev.path("roles")).unwrap();
     let save = |dev: &Dev, hosts: &str, file: &str| {
         let site = format!(
-            "language: 3\ngraph: g\ngroups: {{web: [{hosts}]}}\nresources:\n  \
+            "language: 3\ngraph: g\ngone: forget\ngroups: {{web: [{hosts}]}}\nresources:\n  \
              file: [{{name: {file}, content: a}}]\n  exec: [{{name: load, cmd: cat /app.conf, \
              after: 'file[{file}]'}}]\n"
         );
