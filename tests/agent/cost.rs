@@ -194,6 +194,27 @@ fn durable_agent_never_converges_on_failing_disk() {
     assert!(!said.contains(" converged\n"), "{said}");
 }
 
+#[test]
+#[ignore = "needs strace"]
+fn crash_leaves_no_copied_directory_private() {
+    if no_strace() {
+        return;
+    }
+    let site = Site::new();
+    std::fs::create_dir_all(site.path("from/inner")).unwrap();
+    let copy = "{name: DIR/to/, source: DIR/from/, recurse: true}";
+    site.write("site.yaml", &format!("graph: g\nresources: {{file: [{copy}]}}"));
+
+    // The agent dies between the creation of the second directory and its final mode.
+    let killed = traced(&site, &["-e", "inject=/chmod:signal=KILL:when=2"], "trace", &[]);
+    assert!(!killed.status.success() && site.path("to/inner").exists());
+    let mut agent = site.agent(&["--converged-timeout", "0", "yaml", "DIR/site.yaml"]);
+    assert_eq!(agent.exit_code(), 0, "{}", agent.log());
+
+    let mode = |name| site.path(name).metadata().unwrap().permissions();
+    assert_eq!(mode("to/inner"), mode("from/inner"));
+}
+
 mod timing {
     use super::*;
 

@@ -23,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::download::Download;
 use super::plan::{Attributes, Ids, MODE_MASK, Rights};
+use super::privacy;
 use super::root::go_on;
 use crate::kind::MoveAnnouncer;
 use crate::kind::free_space::DiskFull;
@@ -368,7 +369,13 @@ impl<'a> DirEntry<'a> {
 
     /// Creates a directory. Fails if the entry exists.
     pub(crate) fn make_directory(&self, ids: Ids, mode: Option<u32>) -> io::Result<()> {
-        let first = Mode::from_bits_truncate(if mode.is_some() { 0o700 } else { 0o777 });
+        // A copy gives an existing path no new readers, so a crash must not leave it without them.
+        // Only a group that is not yet the right one has to wait.
+        let first = Mode::from_bits_truncate(match mode {
+            None => 0o777,
+            Some(mode) if ids.gid.is_some() && privacy::is_private(mode) => 0o700,
+            Some(mode) => 0o700 | (mode & OTHERS_READ),
+        });
         mkdirat(self.dir, self.name, first)?;
         selinux::label_entry(self.dir, self.name, self.name)?;
         self.chown(ids)?;
