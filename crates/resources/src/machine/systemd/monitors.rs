@@ -193,7 +193,7 @@ impl Memory {
     async fn judge_job(&mut self, reading: &Reading) {
         let Reading { unit, status, service, vitals } = reading;
         let alarm = Some(Alarm::FailedJob { run: vitals.invocation });
-        if vitals.has_failed && self.verdict.alarm != alarm {
+        if vitals.has_failed() && self.verdict.alarm != alarm {
             // The job may have ended between the two reads.
             let (exit, lifetime) = match status.has_failed {
                 true => (service.exit, service.lifetime),

@@ -18,7 +18,7 @@ const PLANNED_LIFETIME_MIN: Duration = Duration::from_secs(15);
 pub(super) struct Vitals {
     pub(super) is_up: bool,
     pub(super) is_inactive: bool,
-    pub(super) has_failed: bool,
+    is_in_failed_state: bool,
     /// The ID that systemd has given to the last start.
     pub(super) invocation: u128,
     pub(super) crashes: u64,
@@ -47,7 +47,7 @@ impl Vitals {
         if !state.is_empty() {
             self.is_up = properties.is_up() == Some(true);
             self.is_inactive = state == "inactive";
-            self.has_failed = state == "failed";
+            self.is_in_failed_state = state == "failed";
             self.is_asked_to_stop = state == "deactivating" && properties.has_job();
         }
 
@@ -76,6 +76,12 @@ impl Vitals {
                 self.is_end_counted = false;
             }
         }
+    }
+
+    /// Whether the last start has failed. systemd announces the ID of a new start, and clears the
+    /// result, while the state is still that of the start before.
+    pub(super) fn has_failed(&self) -> bool {
+        self.is_in_failed_state && self.has_bad_result != Some(false)
     }
 
     /// Whether the last end was that of a worker. systemd also calls some deadly signals a success.
@@ -129,6 +135,16 @@ mod tests {
             let mut vitals = Vitals { last_end, has_bad_result: Some(false), ..Vitals::default() };
             vitals.update(&Properties([("SubState", "auto-restart".into())].into()));
             assert_eq!(vitals.crashes, crashes, "{exit:?} after {seconds} s");
+        }
+    }
+
+    #[test]
+    fn new_start_does_not_inherit_the_last_failure() {
+        let mut vitals = Vitals::default();
+        for (result, has_failed) in [("exit-code", true), ("success", false)] {
+            vitals.update(&Properties([("Result", result.into())].into()));
+            vitals.update(&Properties([("ActiveState", "failed".into())].into()));
+            assert_eq!(vitals.has_failed(), has_failed, "{result}");
         }
     }
 
