@@ -150,7 +150,11 @@ impl Engine {
             Backend::Local(local) => return local.power(id, power).await,
         };
         let grace = query::StopContainerOptionsBuilder::new().t(STOP_SECONDS).build();
-        let stop = async || unless_already(docker.stop_container(id, Some(grace)).await);
+        let stop = async || -> Answer<()> {
+            unless_already(docker.stop_container(id, Some(grace)).await)?;
+            stopped(docker, id).await;
+            Ok(())
+        };
         let start = async || {
             unless_already(docker.start_container(id, None::<query::StartContainerOptions>).await)
         };
@@ -176,9 +180,7 @@ impl Engine {
         };
         let options = query::KillContainerOptionsBuilder::new().signal("INT").build();
         docker.kill_container(id, Some(options)).await?;
-        // Ignore the result. `wait_container` returns an error for a non-zero exit code, but the
-        // container has ended in that case too.
-        let _ended = docker.wait_container(id, None::<query::WaitContainerOptions>).next().await;
+        stopped(docker, id).await;
         Ok(())
     }
 
@@ -296,6 +298,14 @@ async fn inspect(docker: &Docker, id: &str) -> Answer<models::ContainerInspectRe
     Ok(with_docker_states(answer)?)
 }
 
+/// Waits until a container has stopped, and the engine's list shows that.
+async fn stopped(docker: &Docker, id: &str) {
+    // An error reports an exit code other than 0, or a container that no longer exists.
+    drop(docker.wait_container(id, None::<query::WaitContainerOptions>).next().await);
+    // Docker ends the wait before it updates its list. An inspection waits for that update.
+    drop(inspect(docker, id).await);
+}
+
 /// Waits until a container has been removed.
 async fn removed(docker: &Docker, id: &str) {
     let options = query::WaitContainerOptionsBuilder::new().condition("removed").build();
@@ -333,9 +343,7 @@ async fn disconnect_dead(docker: &Docker, network: &str) -> Answer<Vec<String>> 
 async fn kill(docker: &Docker, id: &str) -> Result<(), bollard::errors::Error> {
     let options = query::KillContainerOptionsBuilder::new().signal("KILL").build();
     docker.kill_container(id, Some(options)).await?;
-    // Ignore the result. `wait_container` returns an error for a non-zero exit code, but the
-    // container has ended in that case too.
-    let _ended = docker.wait_container(id, None::<query::WaitContainerOptions>).next().await;
+    stopped(docker, id).await;
     Ok(())
 }
 
