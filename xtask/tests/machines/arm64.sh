@@ -9,26 +9,45 @@ make_tree() {
     "$CLONE/.ci/debian-tree" trixie root --variant=apt --architectures=amd64,arm64 \
         --setup-hook='sed -n "s/ trixie / trixie-backports /p" "$1/etc/apt/sources.list" >"$1/etc/apt/sources.list.d/backports.list"' \
         --setup-hook='printf "Package: src:rustc:any\nPin: release n=trixie-backports\nPin-Priority: 900\n" >"$1/etc/apt/preferences"' \
-        --include=cargo,rustc,libstd-rust-dev:arm64,gcc-aarch64-linux-gnu,libc6-dev-arm64-cross,qemu-user,iproute2,mount,git \
-        --customize-hook='chroot "$1" sh -ec "apt-get -qq download etcd-server:arm64; dpkg-deb --extract etcd-server_*.deb /"'
+        --include=cargo,rustc,libstd-rust-dev:arm64,gcc-aarch64-linux-gnu,libc6-dev-arm64-cross,qemu-user,iproute2,mount,git
     mkdir -p root/source root/root/.cargo/registry
 }
 
-# Runs a function of this script in the tree, without a network. The kernel starts QEMU only for the programs in these namespaces.
+# Runs the function $1 of this script in the tree. The other arguments are flags of unshare.
 in_tree() {
-    unshare --map-root-user --mount --net --pid --kill-child sh -ec '
+    step=$1
+    shift
+    unshare --map-root-user --mount --pid --kill-child "$@" sh -ec '
         mount -t proc proc root/proc
         mount -t binfmt_misc binfmt_misc root/proc/sys/fs/binfmt_misc
         mount --rbind /dev root/dev
         mount --bind -o ro "$CLONE" root/source
         mount --bind "${CARGO_HOME:-$HOME/.cargo}/registry" root/root/.cargo/registry
-        exec chroot root env -i HOME=/root PATH=/usr/sbin:/usr/bin sh /source/xtask/tests/machines/arm64.sh "$0"' "$1"
+        exec chroot root env -i HOME=/root PATH=/usr/sbin:/usr/bin DEBIAN_MIRROR="${DEBIAN_MIRROR-}" \
+            sh /source/xtask/tests/machines/arm64.sh "$0"' "$step"
 }
 
+# Debian's Rust can be one release behind. It then gets the features that we use from the next one.
 build() {
     cd /source
-    CARGO_INCREMENTAL=0 cargo build --frozen --workspace --bins --target-dir /target --target $triple \
+    export CARGO_INCREMENTAL=0 RUSTC_BOOTSTRAP=1 RUSTC_WORKSPACE_WRAPPER=/with-features
+    printf '#!/bin/sh\nexec "$@" "-Zcrate-attr=feature(never_type, trim_prefix_suffix)" --cap-lints allow\n' >/with-features
+    chmod +x /with-features
+    cargo build --frozen --ignore-rust-version --workspace --bins --target-dir /target --target $triple \
         --config "target.$triple.linker='aarch64-linux-gnu-gcc'"
+}
+
+# The kernel starts QEMU only for the programs in the namespaces of `in_tree`.
+emulate() { cat /usr/share/qemu/binfmt.d/qemu-aarch64.conf >/proc/sys/fs/binfmt_misc/register; }
+
+# The toolkit downloads the package's etcd for the architecture of apt.
+pack() {
+    emulate
+    echo 'APT::Architecture "arm64";' >/etc/apt/apt.conf.d/arm64
+    built=/target/$triple/debug
+    aarch64-linux-gnu-strip -o /agent $built/quorate
+    $built/quorate-book --version
+    GZIP=-1 CARGO_TARGET_DIR=/target $built/xtask package --agent /agent --out /packages
 }
 
 # Repeats a shell command until it succeeds.
@@ -50,14 +69,11 @@ start_agent() {
 }
 
 run() {
-    cat /usr/share/qemu/binfmt.d/qemu-aarch64.conf >/proc/sys/fs/binfmt_misc/register
+    emulate
     ip link set lo up
     cd "$(mktemp -d)"
-    built=/target/$triple/debug
-    aarch64-linux-gnu-strip -o agent $built/quorate
-    $built/quorate-book --version
-    GZIP=-1 CARGO_TARGET_DIR=/target $built/xtask package --agent agent --out .
-    dpkg --install quorate_*_arm64.deb
+    dpkg --install /packages/quorate_*_arm64.deb
+    cp /usr/lib/quorate/bundled/* /usr/lib/quorate/
 
     cat >site.yaml <<SITE
 language: 3
@@ -86,5 +102,6 @@ if [ $# -gt 0 ]; then
 fi
 (cd "$CLONE" && cargo fetch --locked --target $triple)
 make_tree
-in_tree build
-in_tree run
+in_tree build --net
+in_tree pack
+in_tree run --net
