@@ -154,7 +154,9 @@ mod timing {
         assert_eq!(demo.expect(0, &["heal"]).trim(), "healed    delay of h1");
         let (healed, tables) = (trips(&demo, "h2"), meddle(&demo, "h1", "nft list tables"));
         assert!(is_prompt(healed) && !tables.contains("quorate-late"), "{healed} {tables}");
-        demo.expect(0, &["delay", "h1", "--ms", "30", "--jitter", "5", "--for", "4s"]);
+        // The delay must outlast the command's own check of it.
+        let lasting = if limits_speed() { "4s" } else { "20s" };
+        demo.expect(0, &["delay", "h1", "--ms", "30", "--jitter", "5", "--for", lasting]);
         within("a timed delay", 10.0, || wait_for("it ends", || is_prompt(trips(&demo, "h3"))));
         assert_eq!(demo.expect(0, &["faults"]), "no faults\n");
     }

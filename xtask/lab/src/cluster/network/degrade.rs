@@ -238,7 +238,7 @@ impl Scene<'_> {
             "the {what} fault on {host} did not have the expected effect \
              ({words}), so it was removed."
         );
-        Err(Exit::error(Exit::NO_EFFECT, text))
+        Err(super::no_effect(text, new.until, lock::now()))
     }
 
     /// Removes and returns the faults that match the given predicate.

@@ -594,7 +594,8 @@ impl Scene<'_> {
             return Ok(tried);
         }
         let text = format!("the network cut had no effect and was undone: {}", through.join(", "));
-        Err(Exit::error(Exit::NO_EFFECT, text))
+        let until = new.iter().filter_map(|cut| cut.until).min();
+        Err(super::no_effect(text, until, lock::now()))
     }
 
     async fn faults(&self) -> anyhow::Result<Vec<Fault>> {
