@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{Named, ask, need_engine};
+use super::{Named, ask, is_podman, need_engine, skip};
 
 fn remove(path: &str) {
     let (status, answer) = ask("DELETE", path, &Value::Null).unwrap();
@@ -30,6 +30,9 @@ fn engine_status_names_a_node_whose_container_is_gone() {
 #[ignore = "needs a container engine"]
 fn engine_up_and_start_repair_a_pruned_network() {
     need_engine();
+    if is_podman() {
+        return skip::always("one test needs Docker: Podman keeps the network of stopped nodes");
+    }
     let demo = Named::new("pruned");
     let up = ["up", "--nodes", "2", "--no-agents"];
     demo.expect(0, &up);
