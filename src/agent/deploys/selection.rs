@@ -198,6 +198,7 @@ impl Selection {
             rolled_back: self.rolled_back_deploys(),
             failed: self.failed_deploys(),
             abandoned: self.cut_off_by().collect(),
+            suspects: Default::default(),
             notices: Some(notices.unwrap_or_default()),
             is_fallback: self.known.is_none(),
             allowed: self.record(deploy).and_then(|record| record.allow_undo).unwrap_or_default(),

@@ -9,6 +9,7 @@ mod busy_inputs;
 mod catalog;
 mod control;
 mod convergence;
+mod deselections;
 mod expansion;
 mod holdups;
 mod locks;

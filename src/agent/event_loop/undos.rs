@@ -52,23 +52,14 @@ impl Agent {
         };
 
         let site = HostSite { source, me: &self.desired.inputs().me, state_dir: &self.state_dir };
-        let mut conditions = Conditions {
+        Conditions {
             supply,
             is_paused: self.pause.forbids_changes(),
             is_graph_outdated: self.desired.error().is_some() || !self.desired.is_whole(),
             old_runs: self.executor.engine.old_runs().cloned().collect(),
+            deselections: self.deselections(),
             ..site.conditions()
-        };
-
-        // Only a host with rules plans again when an export is withdrawn.
-        if source.undo_policy().is_some_and(|policy| !policy.rules.is_empty()) {
-            conditions.withdrawn =
-                self.deploys.as_ref().map(|it| it.withdrawn()).unwrap_or_default();
-            let hosts = self.desired.inputs().site.hosts.iter();
-            let removed = hosts.filter(|(_, host)| host.decommissioned);
-            conditions.removed_hosts = removed.map(|(name, _)| name.to_string()).collect();
         }
-        conditions
     }
 
     fn run_results(&self) -> RunResults {

@@ -221,7 +221,10 @@ impl Agent {
                 && str_field(&vertex.fields, "state") != Some("absent");
             let is_undone = owners.policy.when(id) != UndoWhen::Never
                 || removals.contains(id)
-                || owners.collected.get(id).is_some_and(|from| conditions.has_withdrawn(from));
+                || owners
+                    .collected
+                    .get(id)
+                    .is_some_and(|from| conditions.deselections.has_withdrawn(from));
             if leaves_something && !is_undone {
                 forgotten.insert(id.clone(), now);
             }

@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
-use super::SharedOwner;
+use super::{CollectedFrom, SharedOwner};
 use crate::kind::ARCHIVE;
 use crate::kinds::file::snapshot::{DIRECTORY, LINK, MISSING};
 use quorate_base::ident::ResourceId;
@@ -330,24 +330,6 @@ pub struct Owner {
     /// Set if a rule has made the resource of an export.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) collected: Option<CollectedFrom>,
-}
-
-/// Where a collected resource comes from.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct CollectedFrom {
-    pub rule: String,
-    /// Each as `HOST/CHANNEL/KIND/NAME`.
-    pub exports: Vec<String>,
-}
-
-impl CollectedFrom {
-    /// Whether no export is left. `is_withdrawn` gets each one, its topic, and its host.
-    pub fn is_withdrawn(&self, is_withdrawn: impl Fn(&str) -> bool) -> bool {
-        self.exports.iter().all(|export| {
-            let mut starts = export.match_indices('/').take(3).map(|(at, _)| &export[..at]);
-            is_withdrawn(export) || starts.any(&is_withdrawn)
-        })
-    }
 }
 
 impl Owner {

@@ -11,6 +11,7 @@
 //! An undo is not always the exact reverse. That of a created user also takes its groups away, and
 //! that of a package leaves its dependencies installed.
 
+mod collected;
 mod effects;
 mod entry;
 mod file;
@@ -33,7 +34,8 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use sha2::{Digest, Sha256};
 
-pub use self::entry::{Basis, CollectedFrom, Deploy, Entry, Fate, Hold, Owner, Part, Reason};
+pub use self::collected::CollectedFrom;
+pub use self::entry::{Basis, Deploy, Entry, Fate, Hold, Owner, Part, Reason};
 pub(crate) use self::entry::{Claim, fields_of, stored};
 pub use self::file::{Entries, Ledger, Revision, View};
 pub use self::forecast::{OtherChanges, Passage, UndoForecast, UndoHarm};

@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
+use super::Deselections;
 use super::consent::{self, Notice};
 use crate::graph::Graph;
-use crate::ledger::{Basis, CollectedFrom, Deploy, Fate, Hold, Reason};
+use crate::ledger::{Basis, Deploy, Fate, Hold, Reason};
 use quorate_base::ident::ResourceId;
 
 /// An entry that only a rollback can undo ends after this many deploys. The store keeps as many.
@@ -22,6 +23,9 @@ pub struct History {
     pub failed: BTreeSet<Deploy>,
     /// Those of them that have cut this host off.
     pub abandoned: BTreeSet<Deploy>,
+    /// For a deploy that this host has gone back from without the store: the resources with an
+    /// `undocmd` that may have cut it off, as `KIND[NAME]`. For a deploy without a list, any may have.
+    pub suspects: BTreeMap<Deploy, BTreeSet<String>>,
     /// What the deploys and rollbacks have shown. `None` with a local graph file.
     pub notices: Option<Vec<Notice>>,
     /// Whether the host has started without its store. A newer deploy than the running one has then
@@ -161,9 +165,7 @@ pub struct Conditions {
     pub is_graph_outdated: bool,
     /// The resources of earlier graphs that are still running.
     pub old_runs: BTreeSet<ResourceId>,
-    /// The exports and topics that deploys have withdrawn; see [`CollectedFrom::is_withdrawn`].
-    pub withdrawn: Arc<BTreeSet<String>>,
-    pub removed_hosts: BTreeSet<String>,
+    pub deselections: Deselections,
 }
 
 impl Conditions {
@@ -175,11 +177,6 @@ impl Conditions {
         } else {
             Certainty::Full
         }
-    }
-
-    /// Whether the exports of a collected resource are gone for good, and have not just expired.
-    pub fn has_withdrawn(&self, collected: &CollectedFrom) -> bool {
-        collected.is_withdrawn(|it| self.withdrawn.contains(it) || self.removed_hosts.contains(it))
     }
 
     /// The form in which the ledger remembers these conditions.

@@ -7,6 +7,7 @@
 //! the runs so far. `revisions` has the changes to the ledger that follow from runs and from an
 //! operator. `plain` spares a plan the entries that no deploy has touched.
 
+mod collected;
 pub mod consent;
 mod coverage;
 mod inputs;
@@ -19,6 +20,7 @@ mod revisions;
 mod steps;
 mod undoer;
 
+pub use self::collected::Deselections;
 pub use self::coverage::Coverage;
 pub use self::inputs::{Certainty, Conditions, History, InSource, SiteQueries, Supply};
 pub use self::order::{Arrangement, Replacements, Work, arrange};

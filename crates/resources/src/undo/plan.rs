@@ -6,6 +6,7 @@
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
+use super::collected::is_collected;
 use super::coverage::{Cover, Coverage};
 use super::plain::PlainSearch;
 use super::{Certainty, Conditions, History, InSource, LIMIT, Owners, SiteQueries, consent};
@@ -13,8 +14,7 @@ use crate::graph::{Origin, Vertex};
 use crate::kind::WAITS;
 use crate::kinds::file::privacy;
 use crate::ledger::{
-    self, Basis, Claim, CollectedFrom, Entries, Entry, Fate, Hold, Part, Reason, Revision,
-    SharedOwner,
+    self, Basis, Claim, Entries, Entry, Fate, Hold, Part, Reason, Revision, SharedOwner,
 };
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, UndoWhen};
@@ -149,7 +149,7 @@ fn fates(entries: &Entries, now: &Situation<'_>, mut plain: Option<PlainSearch<'
                 let released = entry.released || releases_content(entry, &cover, &coverage, now);
                 Entry { released, doubt: None, ..next }
             }),
-            None if may_be_exported_again(entry, now) => continue,
+            None if now.conditions.deselections.may_return(entry, now.owners) => continue,
             None => unclaimed(entry, now).map(|fate| plan.note_unclaimed(entry, fate, now)),
         };
         let mut next = next.filter(|next| !is_superseded(entry, next, &mut resumed, now));
@@ -174,20 +174,6 @@ fn fates(entries: &Entries, now: &Situation<'_>, mut plain: Option<PlainSearch<'
 
     plan.add_gone(gone, now);
     plan
-}
-
-/// The source of a collected resource, for as long as the host has its rule.
-fn collected_from<'e>(entry: &'e Entry, now: &Situation<'_>) -> Option<&'e CollectedFrom> {
-    let collected = entry.owner.collected.as_ref()?;
-    now.owners.policy.rules.contains(collected.rule.as_str()).then_some(collected)
-}
-
-/// Whether the export of a resource may only have expired, or have failed its check. If the host
-/// still collects the resource, its export has given up this part, such as an old path.
-fn may_be_exported_again(entry: &Entry, now: &Situation<'_>) -> bool {
-    entry.fate == Fate::Managed
-        && collected_from(entry, now).is_some_and(|from| !now.conditions.has_withdrawn(from))
-        && !now.owners.collected.contains_key(&entry.owner.id())
 }
 
 /// Whether an entry of a rolled-back deploy ends, because the part has an older one again. It could
@@ -262,7 +248,7 @@ impl Plan {
 
     /// Adds the entries whose resources have just left the site, and holds those in doubt.
     fn add_gone(&mut self, mut gone: Vec<Entry>, now: &Situation<'_>) {
-        let own = gone.iter().filter(|entry| collected_from(entry, now).is_none());
+        let own = gone.iter().filter(|entry| !is_collected(entry, now.owners));
         let resources: BTreeSet<_> = own.map(|entry| &entry.owner.resource).collect();
         let are_too_many = resources.len() > LIMIT.max(now.history.allowed);
         for entry in &mut gone {
@@ -277,7 +263,7 @@ impl Plan {
 
 fn hold_of_gone(entry: &Entry, are_too_many: bool, now: &Situation<'_>) -> Option<Hold> {
     let is_of_other_graph = entry.owner.graph != now.owners.graph.name;
-    if collected_from(entry, now).is_some() {
+    if is_collected(entry, now.owners) {
         // Only a command withdraws an export for good, and it has shown what follows.
         consent::hold(entry, now.history)
     } else if now.doubt.is_some() {
@@ -478,8 +464,7 @@ fn unclaimed(entry: &Entry, now: &Situation<'_>) -> Option<Fate> {
     // What a label or a fact has removed with `gone: remove` is held like any other departure.
     let is_rolled_back = now.history.is_rolled_back(deploy) && !(is_deselected && entry.owner.gone);
     let doubt = if is_deselected { now.doubt } else { entry.doubt };
-    let is_gone =
-        entry.owner.gone || (collected_from(entry, now).is_some() && !entry.owner.removes);
+    let is_gone = entry.owner.gone || (is_collected(entry, now.owners) && !entry.owner.removes);
     match entry.fate {
         fate if now.certainty == Certainty::None => Some(fate),
         _ if now.owners.policy.forgets(&entry.owner.resource, &entry.owner.roles) => None,

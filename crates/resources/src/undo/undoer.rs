@@ -453,11 +453,10 @@ impl Undoer {
 /// All that decides about a ledger in which no undo waits. The other conditions matter only to an
 /// entry that has just lost its claim.
 fn settlement_for(owners: &Owners, conditions: &Conditions) -> Settlement {
-    let History { running, rolled_back, failed, abandoned, is_fallback, notices: _, allowed: _ } =
-        &*conditions.history;
+    let History { running, rolled_back, failed, abandoned, is_fallback, .. } = &*conditions.history;
     let mut hasher = DefaultHasher::new();
     (running, rolled_back, failed, abandoned, is_fallback).hash(&mut hasher);
-    (&conditions.withdrawn, &conditions.removed_hosts).hash(&mut hasher);
+    conditions.deselections.hash(&mut hasher);
     owners.hash_for_plan(&mut hasher);
     Settlement { basis: conditions.basis(None), inputs: hasher.finish() }
 }

@@ -1,5 +1,4 @@
-//! Gathers what [`quorate_exchange::deploy::harm`] needs for each host, and finds the commits that
-//! a change reverts.
+//! Gathers what [`quorate_exchange::deploy::harm`] needs for each host.
 //!
 //! To notice that a deleted user would return, the command expands earlier deploys again. A list of
 //! deletions in each deploy would be faster, but older deploys would lack it.
@@ -7,11 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::parts::{Part, Parts};
-use super::{Change, Checked, Switch};
+use super::{Checked, Switch};
 use crate::fleet::CommandError;
-use crate::fleet::deploy::source::{self, Source};
 use crate::fleet::known::{Known, read_directory};
-use quorate_base::ident::{HostName, ResourceId, shown};
+use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::spec::{Fields, UndoWhen, Value};
 use quorate_base::store::Store;
 use quorate_exchange::deploy::harm::{Effect, HarmfulChange, Inventory, NewAccess, Occasion};
@@ -318,51 +316,5 @@ impl Checked {
             }
         }
         Ok(())
-    }
-
-    /// Notes each host that runs a commit which the checkout of the `new` deploy lacks.
-    pub(super) fn note_reverted_commits(
-        &mut self,
-        known: &Known,
-        new: &Source,
-        change: &Change<'_>,
-        switches: &BTreeMap<&HostName, Switch>,
-    ) {
-        let mut moves: BTreeMap<(u64, Option<u64>), Vec<&HostName>> = BTreeMap::new();
-        for (host, switch) in switches.iter().filter(|(_, switch)| switch.is_target) {
-            if let Some(before) = switch.before {
-                moves.entry((before, switch.after)).or_default().push(host);
-            }
-        }
-
-        for ((id, next), hosts) in moves {
-            let Some(record) = known.deploys.get(id) else { continue };
-            let Some(deployed) = &record.git else { continue };
-            let next = next.and_then(|next| change.after.get(next));
-            if next.is_some_and(|next| next.has_files_of(record)) {
-                continue;
-            }
-            let is_reverted = new.checkout.as_ref().is_some_and(|own| {
-                own.commit != deployed.commit && source::lacks(&new.path, &deployed.commit)
-            });
-            if !is_reverted {
-                continue;
-            }
-
-            self.warnings += &format!(
-                "warning: {} created deploy {id} from commit {:.10}, which is not in your Git \
-                 checkout; to keep its changes, run `git pull` first\n",
-                shown(&record.by),
-                shown(&deployed.commit)
-            );
-            for host in hosts {
-                self.add_harm(
-                    host,
-                    Effect::RevertsCommit,
-                    format!("commit {}", deployed.title()),
-                    false,
-                );
-            }
-        }
     }
 }

@@ -7,6 +7,7 @@ mod describe;
 mod exports;
 mod gather;
 mod harms;
+mod history;
 mod losses;
 mod parallel;
 mod parts;
