@@ -11,6 +11,7 @@ use quorate_base::ident::HostName;
 use quorate_base::spec::Semaphore;
 pub use quorate_cluster::runtime::ClusterSettings;
 use quorate_cluster::tls::Secret;
+use quorate_exchange::deploy::harm::Harms;
 use quorate_exchange::desired::Overrides;
 use quorate_resources::ledger::UndoForecast;
 
@@ -80,6 +81,11 @@ pub struct Asker {
 }
 
 impl Asker {
+    /// Whether these changes need no confirmation, or have it.
+    pub(super) fn allows(&self, harms: &Harms) -> bool {
+        !harms.need_consent() || self.codes.iter().any(|code| harms.are_allowed_by(code))
+    }
+
     pub(super) fn show(&self, undos: Vec<UndoForecast>) {
         *self.undos.lock().unwrap_or_else(PoisonError::into_inner) = undos;
     }

@@ -10,7 +10,8 @@ use crate::fleet::deploy::harm_text::{NEEDS_CONSENT, refusal};
 use crate::stderr::tell;
 use quorate_base::task;
 use quorate_exchange::deploy::consent::UndoCommand;
-use quorate_exchange::deploy::harm::{Effect, HarmfulChange, Harms};
+use quorate_exchange::deploy::harm::{HarmfulChange, Harms};
+use quorate_resources::gate::Risk;
 
 /// The consent that the command line gives.
 #[derive(clap::Args)]
@@ -85,7 +86,7 @@ pub(super) fn add_to(document: &mut Json, harms: &Harms) {
             "needs_consent": it.needs_consent, "guess": harms.guessed.contains(it),
         });
         if let parts @ [_, ..] = harms.details_of(it) {
-            let key = if it.effect == Effect::RestoresOriginal { "returns" } else { "details" };
+            let key = if it.effect == Risk::RestoresOriginal { "returns" } else { "details" };
             entry[key] = json!(parts);
         }
         entry

@@ -54,9 +54,13 @@ fn lines(undos: &[WaitingUndo], decision: Option<Decision>) -> Vec<String> {
         return vec!["no undo is held".to_owned()];
     }
     let mut groups: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for WaitingUndo { resource, held, plan } in undos {
+    for WaitingUndo { resource, held, plan, is_declared, .. } in undos {
         let heading = match (decision, held) {
-            (Some(Decision::Apply), _) => "undoing:".to_owned(),
+            (Some(Decision::Forget), _) if *is_declared => {
+                "still held, because the site declares this; change the site:".to_owned()
+            }
+            (Some(_), _) if *is_declared => "applying:".to_owned(),
+            (Some(Decision::Apply | Decision::LockOut), _) => "undoing:".to_owned(),
             (Some(Decision::Forget), _) => "left in place:".to_owned(),
             (None, Some(why)) => format!("held, because {why}:"),
             (None, None) => "not done yet; `quorate status` says why:".to_owned(),

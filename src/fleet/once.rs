@@ -29,7 +29,7 @@ use quorate_base::ident::{HostName, counted};
 use quorate_cluster::tls::Secret;
 use quorate_exchange::deploy::harm::Harms;
 use quorate_exchange::deploy::{Directory, SITE_FILE, marks_directory};
-use quorate_exchange::questions::{Decision, Difference, Query};
+use quorate_exchange::questions::{Decision, Difference, Query, WaitingUndo};
 use quorate_protocol::verdict::{ProblemKind, Purpose};
 use quorate_resources::ledger::UndoForecast;
 
@@ -185,12 +185,12 @@ fn converge(
         ..settings
     };
     let host = settings.host.clone();
-    let of_dry_run = settings.noop.then(|| (asker.clone(), host.clone()));
+    let operator = Operator { asker: asker.clone(), host: host.clone(), undos };
     let (sender, result) = mpsc::channel();
     let start_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
     let noop = settings.noop;
     std::thread::spawn(move || {
-        if let Ok(Some(mut summary)) = observe(&state_dir, start_ms, of_dry_run, undos) {
+        if let Ok(Some(mut summary)) = observe(&state_dir, start_ms, noop, &operator) {
             if diff {
                 summary.lines = changed_lines(&state_dir);
                 for line in &summary.lines {
@@ -221,7 +221,8 @@ fn converge(
 fn show_undos(undos: &[UndoForecast], host: &HostName, summary: &mut Summary) -> Vec<String> {
     let mut changed = Vec::new();
     for UndoForecast { resource, plan, held, changes, .. } in undos {
-        let plan = plan.as_deref().unwrap_or_default();
+        // Without a plan, this is the risk of a declared resource.
+        let Some(plan) = plan else { continue };
         let text = match held {
             Some(why) => format!("{resource}: its undo would be held, because {why}"),
             None if *changes => {
@@ -258,14 +259,51 @@ fn stop() {
     ONCE.call_once(|| kill(Pid::this(), Signal::SIGTERM).unwrap_or_default());
 }
 
+/// What the user has said in advance about the changes that the agent holds.
+struct Operator {
+    asker: Asker,
+    host: HostName,
+    undos: Option<Decision>,
+}
+
+impl Operator {
+    /// Passes the user's decision on. Returns the lockouts that stay held, or `None` if the agent
+    /// has more to do.
+    fn decide(&self, state_dir: &Path) -> io::Result<Option<Harms>> {
+        let ask = |decision| match socket::ask_query(state_dir, Query::Undo(decision))? {
+            Ok(list) => Ok::<_, io::Error>(Some(serde_json::from_value::<Vec<WaitingUndo>>(list)?)),
+            Err(why) => {
+                tell(plain(&why) + "\n");
+                Ok(None)
+            }
+        };
+        let Some(waiting) = ask(self.undos)? else { return Ok(Some(Harms::default())) };
+        let is_decided = |undo: &WaitingUndo| match self.undos {
+            Some(Decision::Forget) => !undo.is_declared,
+            decision => decision.is_some(),
+        };
+        // Without a hold in the list, the status was older than an earlier decision.
+        if waiting.iter().any(is_decided) || waiting.iter().all(|undo| undo.held.is_none()) {
+            return Ok(None);
+        }
+
+        let lockouts = waiting.into_iter().filter(|undo| undo.locks_out);
+        let lockouts = Harms::of_lockouts(lockouts.map(|undo| (self.host.clone(), undo.resource)));
+        let is_confirmed = self.asker.codes.contains(&lockouts.code());
+        if is_confirmed && ask(Some(Decision::LockOut))?.is_some() {
+            return Ok(None);
+        }
+        Ok(Some(lockouts))
+    }
+}
+
 /// Prints the events of this run, until the agent has converged or ended.
 fn observe(
     state_dir: &Path,
     start_ms: u128,
-    dry_run: Option<(Asker, HostName)>,
-    undos: Option<Decision>,
+    noop: bool,
+    operator: &Operator,
 ) -> io::Result<Option<Summary>> {
-    let noop = dry_run.is_some();
     let mut summary = Summary::default();
     let mut changed = BTreeSet::new();
     let mut stream = loop {
@@ -292,17 +330,19 @@ fn observe(
             continue;
         }
         let held = status.held_undos.unwrap_or_default();
-        if held > 0 && undos.is_some() {
-            match socket::ask_query(state_dir, Query::Undo(undos))? {
-                Ok(_) => continue,
-                Err(why) => tell(plain(&why) + "\n"),
-            }
+        let mut lockouts = Harms::default();
+        if held > 0 {
+            let Some(remaining) = operator.decide(state_dir)? else { continue };
+            lockouts = remaining;
         }
 
         let verdict = status.verdict();
         // The events have told about the resources already.
         for problem in &verdict.problems {
-            if problem.in_store() != Some(Problem::Resources) && !problem.text.is_empty() {
+            // The summary says what to do about a hold, because `quorate undo` needs an agent.
+            let is_told = problem.in_store() == Some(Problem::Resources)
+                || (problem.kind == ProblemKind::UndoHeld && held > 0);
+            if !is_told && !problem.text.is_empty() {
                 tell(plain(&problem.text) + "\n");
             }
         }
@@ -315,18 +355,23 @@ fn observe(
             .iter()
             .filter(|resource| !resource.border && !resource.is_failed_or_blocked());
         let unchanged = good.filter(|resource| !changed.contains(&resource.id)).count();
-        if let Some((asker, host)) = &dry_run {
-            changed.extend(show_undos(&asker.shown(), host, &mut summary));
+        if noop {
+            changed.extend(show_undos(&operator.asker.shown(), &operator.host, &mut summary));
         }
         let verb = if noop { "would change" } else { "changed" };
         summary.text =
             format!("converged: {} {verb}, {unchanged} unchanged, {failed} failed", changed.len());
-        if held > 0 {
-            let next = "decide with --apply-undos or --forget-undos";
-            summary.text += &format!(", {} held; {next}", counted(held, "undo"));
-        }
         if let Some(code) = &summary.confirm {
             summary.text += &format!("; the real run needs --confirm {code}");
+        }
+        if lockouts.need_consent() {
+            tell(harm_text::all_lines(&lockouts, Palette::stderr()));
+            let advice = harm_text::advice_for_lockouts(&lockouts);
+            summary.text += &format!(", {} held; {advice}", counted(held, "change"));
+            summary.confirm = Some(lockouts.code());
+        } else if held > 0 {
+            let next = "decide with --apply-undos or --forget-undos";
+            summary.text += &format!(", {} held; {next}", counted(held, "undo"));
         }
         summary.code = if verdict.fails(purpose) { EXIT_PARTIAL } else { 0 };
         summary.changed = !noop && !changed.is_empty();

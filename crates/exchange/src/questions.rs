@@ -207,9 +207,11 @@ pub enum Decision {
     Apply,
     /// Leave everything in place, and drop the entries of the ledger.
     Forget,
+    /// Make only those changes that are held because they lock the administrators out.
+    LockOut,
 }
 
-/// An undo that is held, has failed or is blocked.
+/// An undo that is held, has failed or is blocked, or a held change of a declared resource.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WaitingUndo {
     /// `KIND[NAME]`.
@@ -218,6 +220,12 @@ pub struct WaitingUndo {
     pub held: Option<String>,
     /// What it would do, such as `delete` or `keep: not empty`.
     pub plan: String,
+    /// Whether it is held because it locks the administrators out.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub locks_out: bool,
+    /// Whether it is the change of a resource that the site declares, which cannot be forgotten.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_declared: bool,
 }
 
 /// The answer to [`Query::Copy`].

@@ -345,7 +345,7 @@ impl DryRun {
         let graph = site.graph.clone();
         let preview =
             Preview { entries, ledger: self.ledger.clone(), graph, around: self.around.clone() };
-        let difference = |WaitingUndo { resource, held, plan }| Difference {
+        let difference = |WaitingUndo { resource, held, plan, .. }| Difference {
             resource: format!("{UNDO}[{resource}]"),
             text: held.map(|why| format!("held, because {why}: ")).unwrap_or_default() + &plan,
             ..Difference::default()

@@ -199,6 +199,7 @@ impl Selection {
             failed: self.failed_deploys(),
             abandoned: self.cut_off_by().collect(),
             suspects: Default::default(),
+            confirmed: BTreeSet::new(),
             notices: Some(notices.unwrap_or_default()),
             is_fallback: self.known.is_none(),
             allowed: self.record(deploy).and_then(|record| record.allow_undo).unwrap_or_default(),

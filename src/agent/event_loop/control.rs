@@ -50,8 +50,8 @@ impl Agent {
             Control::Drain(query, reply) => drop(reply.send(self.follow_drain(query).await)),
             Control::ServiceGaps(recheck, reply) => drop(reply.send(self.service_gaps(recheck))),
             Control::Undos(reply) => drop(reply.send(self.waiting_undos())),
-            Control::Decide(decision, entries, reply) => {
-                drop(reply.send(self.decide_undos(decision, &entries).await));
+            Control::Decide(decision, shown, reply) => {
+                drop(reply.send(self.decide_undos(decision, &shown).await));
             }
             Control::DryRun(reply) => drop(reply.send(Box::new(self.dry_run()))),
         }

@@ -203,7 +203,7 @@ impl Agent {
             rejected: self.deploys.as_ref().and_then(|deploys| deploys.rejected.clone()),
             failed: named.take(FAILED_MAX).map(|problem| shown(&problem.subject)).collect(),
             failures: failures.iter().map(|problem| problem.count).sum(),
-            held_undos: self.undos.undoer.held(),
+            held_undos: self.undos.held(),
             problem: verdict.main_problem().map(Into::into),
             waits: main_wait.map(|reason| shown_up_to(&reason.summary(), WHY_MAX)),
             reasons: Vec::new(),

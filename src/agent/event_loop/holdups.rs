@@ -233,7 +233,7 @@ impl Agent {
             Holdup::OtherDeploy => deploys.is_some_and(|deploys| deploys.postponed().is_some()),
             Holdup::Rules => self.desired.planner().delays().iter().any(|delay| !delay.is_work()),
             Holdup::OfflineExporters => self.offline_exporters().next().is_some(),
-            Holdup::HeldUndos => self.undos.undoer.held() > 0,
+            Holdup::HeldUndos => self.undos.held() > 0,
             Holdup::UncertainUndos => self.undos.undoer.is_undecided(),
         }
     }
@@ -338,7 +338,7 @@ impl Agent {
                 self.offline_exporters().map(offline).collect()
             }
             Holdup::HeldUndos => {
-                let undos = counted(self.undos.undoer.held(), "undo");
+                let undos = self.undos.counted_holds();
                 let end = "you run `quorate undo` with --apply or --forget";
                 vec![reason(WaitCause::Undo, &undos, "cannot go on without an operator", end)]
             }

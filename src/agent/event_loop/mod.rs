@@ -5,6 +5,7 @@
 
 mod acks;
 mod apply;
+mod asking;
 mod busy_inputs;
 mod catalog;
 mod control;

@@ -184,7 +184,7 @@ impl Agent {
             messages,
             health: verdict.degradation().map_or(Health::Ok, |_| Health::Degraded).into(),
             held: verdict.count(Problem::Exports),
-            held_undos: self.undos.message().map(|_| self.undos.undoer.held()),
+            held_undos: self.undos.message().map(|_| self.undos.held()),
             problems: verdict.problems,
             waits: verdict.waits,
             store: StoreStatus {

@@ -1,21 +1,23 @@
 //! Sends the events of the loop to the `Undoer`, and carries out its effects.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::Agent;
+use super::asking::note_many_undos;
 use crate::agent::executor::Executor;
-use crate::agent::undo::{HostSite, Preview, originals, owners, record};
+use crate::agent::undo::{HostSite, Preview, Waiting, originals, owners, record};
 use crate::protocol::EXIT_FAILED;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::UndoPolicy;
 use quorate_exchange::deploy::harm::Harms;
 use quorate_exchange::questions::Decision;
 use quorate_resources::engine::{self, State};
+use quorate_resources::gate::Risk;
 use quorate_resources::graph::Graph;
-use quorate_resources::kind::ledger::{self, Entry, UNDO};
+use quorate_resources::kind::ledger::{self, Entries, Entry, UNDO};
 use quorate_resources::undo::{
-    Arrangement, Certainty, Conditions, Effect, Event, Inputs, Owners, RunResults, Supply, Undoer,
+    Arrangement, Certainty, Conditions, Effect, Event, History, Inputs, Owners, RunResults, Supply,
 };
 
 impl Agent {
@@ -51,8 +53,17 @@ impl Agent {
             Supply::File
         };
 
+        let mut history = source.history.clone();
+        if self.settings.asker.is_some() {
+            // The user is asked about many undos, so the host need not hold them.
+            let confirmed = self.undos.confirmed.clone();
+            history =
+                Arc::new(History { allowed: usize::MAX, confirmed, ..History::clone(&history) });
+        }
+
         let site = HostSite { source, me: &self.desired.inputs().me, state_dir: &self.state_dir };
         Conditions {
+            history,
             supply,
             is_paused: self.pause.forbids_changes(),
             is_graph_outdated: self.desired.error().is_some() || !self.desired.is_whole(),
@@ -139,8 +150,8 @@ impl Agent {
         while let Some(Effect::Examine(entries)) =
             effects.pop_if(|effect| matches!(effect, Effect::Examine(_)))
         {
-            let Some(surprising) = self.examine(entries).await else { return };
-            effects.extend(self.decide_and_save(Event::Examined(surprising)));
+            let risks = self.examine(entries).await;
+            effects.extend(self.decide_and_save(Event::Examined(risks)));
         }
 
         for effect in effects {
@@ -162,51 +173,16 @@ impl Agent {
         }
     }
 
-    /// The resources whose undos need consent, and lack it. `None` if the agent stops instead,
-    /// because it has changed nothing yet, and its user can be asked.
-    async fn examine(&mut self, entries: Vec<Entry>) -> Option<BTreeSet<String>> {
-        let forecasts = self.preview_of(entries).forecasts_on_own().await;
-        let harms = Harms::of_host(&self.settings.host, &forecasts);
-        if let Some(asker) = self.settings.asker.as_ref().filter(|_| harms.need_consent()) {
-            if asker.codes.iter().any(|code| harms.are_allowed_by(code)) {
-                return Some(BTreeSet::new());
-            }
-            if self.executor.running.generation == 0 {
-                asker.show(forecasts);
-                let end = self.shutdown.end(EXIT_FAILED);
-                self.feed_all(end).await;
-                return None;
+    /// The risks of each undo, unless the user of `quorate apply` has confirmed them all.
+    async fn examine(&mut self, entries: Vec<Entry>) -> BTreeMap<String, Vec<Risk>> {
+        let mut forecasts = self.preview_of(entries).forecasts_on_own().await;
+        if let Some(asker) = &self.settings.asker {
+            note_many_undos(&mut forecasts);
+            if asker.allows(&Harms::of_host(&self.settings.host, &forecasts)) {
+                return BTreeMap::new();
             }
         }
-        Some(harms.subjects())
-    }
-
-    /// Tells the command of a dry run what the real run would undo.
-    async fn preview_undos(&mut self) {
-        let Some(asker) = &self.settings.asker else { return };
-        let conditions = self.undo_conditions();
-        let moment = Some((self.executor.running.generation, conditions.clone()));
-        if self.undos.previewed == moment {
-            return;
-        }
-
-        let safeguards = &self.executor.safeguards;
-        let source = self.desired.source();
-        let site = HostSite { source, me: &self.desired.inputs().me, state_dir: &self.state_dir };
-        let inputs = Inputs { owners: safeguards.owners.clone(), conditions };
-        let last = safeguards.ledger.basis();
-        let mut entries = safeguards.ledger.with(|all| {
-            let revision = Undoer::preview(all, last.as_ref(), &inputs, &site).revision;
-            // An earlier run may have planned undos that it has not finished.
-            let mut due = all.clone();
-            due.retain(|n, entry| entry.is_due() && !revision.ended.contains(n));
-            due.extend(revision.changed.into_iter().map(|entry| (entry.n, entry)));
-            Vec::from_iter(due.into_values())
-        });
-        entries.retain(Entry::is_waiting);
-        let preview = self.preview_of(entries);
-        asker.clone().show(preview.forecasts_on_own().await);
-        self.undos.previewed = moment;
+        forecasts.iter().map(|forecast| (forecast.resource.clone(), forecast.risks())).collect()
     }
 
     /// Prepares the runs of a graph with or without undos, and returns that graph.
@@ -223,7 +199,19 @@ impl Agent {
 
     async fn start_graph(&mut self, graph: Arc<Graph>) {
         self.executor.notes.set_private_files(crate::agent::private_files::of(&graph));
+        self.update_guard();
         self.executor.run_graph(graph).await;
+        self.executor.retry_held_changes().await;
+    }
+
+    fn update_guard(&self) {
+        if self.settings.noop {
+            return;
+        }
+        let history = &self.desired.source().history;
+        if let Err(why) = self.executor.safeguards.guard.take_graph(self.base_graph(), history) {
+            tracing::warn!(error = %why, "cannot save which access has been revoked");
+        }
     }
 
     /// A resource that the newest graph has brought knows its undos already, and is left alone.
@@ -264,6 +252,10 @@ impl Agent {
     /// the same resources as the last one.
     pub(super) async fn run_with_undos(&mut self, graph: Arc<Graph>, has_same_ids: bool) {
         let owners = self.take_owners(graph.clone());
+        if self.executor.running.generation == 0 && !self.ask_before_changes().await {
+            let end = self.shutdown.end(EXIT_FAILED);
+            return self.feed_all(end).await;
+        }
         if self.uses_ledger() {
             let inputs = Inputs { owners, conditions: self.undo_conditions() };
             let running = self.executor.engine.running().map(|it| it.resource.clone()).collect();
@@ -286,6 +278,11 @@ impl Agent {
         if self.settings.noop {
             return self.preview_undos().await;
         }
+        self.review_undoer().await;
+        self.undos.held_changes = self.executor.safeguards.guard.held().len();
+    }
+
+    async fn review_undoer(&mut self) {
         if !self.uses_ledger() {
             return;
         }
@@ -299,6 +296,9 @@ impl Agent {
         if self.undos.undoer.needs_plan(&conditions) {
             let owners = self.take_owners(self.base_graph().clone());
             self.feed_undoer(Event::Changed(Inputs { owners, conditions })).await;
+            // Another deploy or a confirmed rollback may leave the graph as it is.
+            self.update_guard();
+            self.executor.retry_held_changes().await;
         }
         let only_checks =
             self.pause.forbids_changes() || !self.executor.services.held.changes().is_empty();
@@ -332,15 +332,15 @@ impl Agent {
         self.executor.safeguards.ledger.note_settlement(|view| undoer.settlement(view, &site));
     }
 
-    /// The undos that are held, or have not succeeded yet.
-    pub(super) fn waiting_undos(&self) -> Preview {
-        let ledger = &self.executor.safeguards.ledger;
-        self.preview_of(
-            ledger.with(|all| all.values().filter(|it| it.is_waiting()).cloned().collect()),
-        )
+    /// The undos that are held or have not succeeded yet, and the held changes.
+    pub(super) fn waiting_undos(&self) -> Waiting {
+        let safeguards = &self.executor.safeguards;
+        let waiting = |all: &Entries| all.values().filter(|it| it.is_waiting()).cloned().collect();
+        let undos = self.preview_of(safeguards.ledger.with(waiting));
+        Waiting { undos, changes: safeguards.guard.held() }
     }
 
-    fn preview_of(&self, entries: Vec<Entry>) -> Preview {
+    pub(super) fn preview_of(&self, entries: Vec<Entry>) -> Preview {
         Preview {
             entries,
             ledger: self.executor.safeguards.ledger.clone(),
@@ -353,14 +353,17 @@ impl Agent {
     pub(super) async fn decide_undos(
         &mut self,
         decision: Decision,
-        shown: &[Entry],
+        shown: &Waiting,
     ) -> Result<(), String> {
-        let shown = shown.iter().map(|entry| entry.n).collect();
-        let event = match decision {
-            Decision::Apply => Event::Apply(shown),
-            Decision::Forget => Event::Forget(shown),
-        };
-        self.feed_undoer(event).await;
+        let entries = shown.undos.entries.iter().map(|entry| entry.n).collect();
+        if decision == Decision::Forget {
+            self.feed_undoer(Event::Forget(entries)).await;
+        } else {
+            let changes = BTreeSet::from_iter(shown.changes.keys().cloned());
+            self.executor.safeguards.guard.confirm(&changes);
+            self.executor.run_again(changes).await;
+            self.feed_undoer(Event::Apply(entries)).await;
+        }
         self.undos.undoer.save_error().map_or(Ok(()), |why| Err(why.to_owned()))
     }
 }

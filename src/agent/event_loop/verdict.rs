@@ -85,7 +85,7 @@ impl Agent {
             rejected_deploy: self.deploys.as_ref().and_then(|deploys| deploys.rejected.clone()),
             graph_error: self.desired.error().cloned(),
             outdated_parts: self.desired.source().stale().cloned().collect(),
-            held_undos: self.undos.message().map(|text| (self.undos.undoer.held(), text)),
+            held_undos: self.undos.message().map(|text| (self.undos.held(), text)),
             findings,
             ..HostFacts::default()
         }

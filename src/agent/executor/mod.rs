@@ -7,6 +7,7 @@ mod causes;
 pub(crate) mod disk_sync;
 mod edit_groups;
 mod failed_changes;
+mod held_changes;
 mod holding;
 #[cfg(test)]
 mod kept_tests;

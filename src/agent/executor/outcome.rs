@@ -77,6 +77,9 @@ impl Executor {
         if fate == RunFate::TakenBack {
             return self.take_back(ended).await;
         }
+        if self.hold_or_postpone(&mut ended) {
+            return;
+        }
         self.note_change(&ended);
         let is_prerequisite = self.note_prerequisites(&mut ended);
         if let Some(limit) = self.runs.late.remove(&ended.run) {
@@ -143,6 +146,9 @@ impl Executor {
         }
         if let Some(changed) = unblocker {
             self.try_failed_again(changed.kind()).await;
+        }
+        if has_changed {
+            self.retry_held_changes().await;
         }
     }
 

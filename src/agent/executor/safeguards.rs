@@ -1,16 +1,18 @@
 //! Gives a run what makes its change reversible: the ledger, the command of `validate`, and the
-//! old objects in its way.
+//! old objects in its way. A run that may concern an access also gets the guard of the gate.
 
 use std::sync::Arc;
 
+use quorate_resources::gate::Guard;
 use quorate_resources::graph::{Graph, Origin, Vertex};
 use quorate_resources::kind::ledger::{Deploy, Ledger, Newcomer, Replacement, SECRET, Swap};
-use quorate_resources::kind::validate::Sets;
+use quorate_resources::kind::validate::{Sets, set_of};
 use quorate_resources::kind::{ARCHIVE, Recorder, Resource, VALIDATE};
 use quorate_resources::undo::{History, Owners, Replacements};
 
 pub(in crate::agent) struct Safeguards {
     pub(in crate::agent) ledger: Arc<Ledger>,
+    pub(in crate::agent) guard: Arc<Guard>,
     pub(in crate::agent) owners: Arc<Owners>,
     pub(in crate::agent) deploy: Option<Deploy>,
     /// See [`Recorder::may_adopt`].
@@ -24,6 +26,7 @@ pub(in crate::agent) struct Safeguards {
 impl Safeguards {
     pub(super) fn new(ledger: Ledger) -> Self {
         Safeguards {
+            guard: Arc::new(Guard::beside(&ledger)),
             ledger: Arc::new(ledger),
             owners: Arc::default(),
             deploy: None,
@@ -64,6 +67,23 @@ impl Safeguards {
 
     /// What runs in the place of `resource`, if it needs a safeguard.
     pub(super) fn guarded(
+        &mut self,
+        vertex: &Arc<Vertex>,
+        resource: &Arc<dyn Resource>,
+    ) -> Option<Arc<dyn Resource>> {
+        let run = self.replacing(vertex, resource);
+        // A plain graph file has no undos, and so no command that would ask about a held change.
+        let policy = &self.owners.policy;
+        if policy.resources.is_empty() && policy.rules.is_empty() {
+            return run;
+        }
+
+        let is_alone =
+            !self.replacements.contains_key(&vertex.id) && set_of(&vertex.fields).is_none();
+        self.guard.wrap(vertex, resource, run.as_ref().unwrap_or(resource), is_alone).or(run)
+    }
+
+    fn replacing(
         &mut self,
         vertex: &Vertex,
         resource: &Arc<dyn Resource>,

@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use super::socket::{self, Request};
 use crate::agent::deploys::DryRun;
 use crate::agent::executor::since_1970;
-use crate::agent::undo::Preview;
+use crate::agent::undo::Waiting;
 use crate::agent::{copies, pause};
 use crate::protocol::socket::Topic;
 use crate::protocol::status::Status;
@@ -20,7 +20,6 @@ use quorate_base::task;
 use quorate_exchange::deploy::Directory;
 use quorate_exchange::exchange::convergence::{Pause, WHY_MAX};
 use quorate_exchange::questions::{Decision, DrainQuery, DrainState, Query, Reply, ServiceGap};
-use quorate_resources::kind::ledger::Entry;
 
 const STOPPING: &str = "the agent is stopping";
 
@@ -42,8 +41,8 @@ pub(in crate::agent) enum Control {
     /// Asks for the inputs of a dry run.
     DryRun(oneshot::Sender<Box<DryRun>>),
     /// Asks for the undos that wait.
-    Undos(oneshot::Sender<Preview>),
-    Decide(Decision, Vec<Entry>, oneshot::Sender<Result<(), String>>),
+    Undos(oneshot::Sender<Waiting>),
+    Decide(Decision, Box<Waiting>, oneshot::Sender<Result<(), String>>),
 }
 
 /// The ways to the agent's loop and to its files.
@@ -90,12 +89,15 @@ impl Answerer {
                 Ok(json!(self.control(|reply| Control::ServiceGaps(recheck, reply)).await?))
             }
             Query::Undo(decision) => {
-                let preview = self.control(Control::Undos).await?;
-                let list =
-                    preview.run(if decision.is_some() { Duration::ZERO } else { PREVIEW }).await;
+                let mut waiting = self.control(Control::Undos).await?;
+                if decision == Some(Decision::LockOut) {
+                    waiting.retain_lockouts();
+                }
+                let limit = if decision.is_some() { Duration::ZERO } else { PREVIEW };
+                let list = waiting.list(limit).await;
                 if let Some(decision) = decision.filter(|_| !list.is_empty()) {
-                    self.control(|reply| Control::Decide(decision, preview.entries, reply))
-                        .await??;
+                    let shown = Box::new(waiting);
+                    self.control(|reply| Control::Decide(decision, shown, reply)).await??;
                 }
                 Ok(json!(list))
             }

@@ -8,7 +8,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 
-pub(super) use self::requests::Preview;
+pub(super) use self::requests::{Preview, Waiting};
 use super::graph_file::read::ParsedFile;
 use quorate_base::events::{Action, Event, Kind, journal};
 use quorate_base::facts::Facts;
@@ -30,6 +30,10 @@ pub(super) struct Undos {
     pub(super) earlier_site: Option<Arc<str>>,
     /// The number of the graph whose undos a dry run has last shown, and their conditions.
     pub(super) previewed: Option<(u64, Conditions)>,
+    /// The resources whose undos the user of `quorate apply` has seen, and has confirmed.
+    pub(super) confirmed: BTreeSet<String>,
+    /// How many declared resources have a held change.
+    pub(super) held_changes: usize,
 }
 
 impl Undos {
@@ -41,13 +45,22 @@ impl Undos {
         self.undoer.plan_again();
     }
 
+    /// How many resources have a held undo or a held change.
+    pub(super) fn held(&self) -> usize {
+        self.undoer.held() + self.held_changes
+    }
+
+    /// What is held, such as `2 undos`.
+    pub(super) fn counted_holds(&self) -> String {
+        counted(self.held(), if self.held_changes == 0 { "undo" } else { "change" })
+    }
+
     /// The line for the status, if an operator has to act.
     pub(super) fn message(&self) -> Option<String> {
         if let Some(why) = self.undoer.save_error() {
             return Some(why.to_owned());
         }
-        let held = self.undoer.held();
-        (held > 0).then(|| format!("{} held; see `quorate undo`", counted(held, "undo")))
+        (self.held() > 0).then(|| format!("{} held; see `quorate undo`", self.counted_holds()))
     }
 }
 

@@ -1,5 +1,6 @@
 //! Says what an undo would do, for `quorate undo` and for a plan.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -8,9 +9,10 @@ use crate::agent::executor::RunSurroundings;
 use quorate_base::ident::ResourceId;
 use quorate_base::secrets;
 use quorate_exchange::questions::WaitingUndo;
+use quorate_resources::gate::HeldChange;
 use quorate_resources::graph::{Graph, Vertex};
 use quorate_resources::kind::ledger::{
-    Entry, Fate, Ledger, OtherChanges, Owner, Reason, Step, UNDO, UndoForecast,
+    Entry, Fate, Hold, Ledger, OtherChanges, Owner, Step, UNDO, UndoForecast,
 };
 use quorate_resources::kind::{ARCHIVE, Context, PathsInGraph};
 use quorate_resources::undo;
@@ -21,6 +23,35 @@ pub(in crate::agent) struct Preview {
     pub(in crate::agent) ledger: Arc<Ledger>,
     pub(in crate::agent) graph: Arc<Graph>,
     pub(in crate::agent) around: RunSurroundings,
+}
+
+/// All that waits for an operator on this host.
+pub(in crate::agent) struct Waiting {
+    pub(in crate::agent) undos: Preview,
+    pub(in crate::agent) changes: BTreeMap<ResourceId, HeldChange>,
+}
+
+impl Waiting {
+    /// Keeps only what is held because it locks the administrators out.
+    pub(in crate::agent) fn retain_lockouts(&mut self) {
+        self.undos.entries.retain(|entry| entry.fate == Fate::Held(Hold::Lockout));
+        self.changes.retain(|_, change| change.hold == Hold::Lockout);
+    }
+
+    /// See [`Preview::run`].
+    pub(in crate::agent) async fn list(&self, limit: Duration) -> Vec<WaitingUndo> {
+        let mut all = self.undos.run(limit).await;
+        for (id, HeldChange { hold, plan }) in &self.changes {
+            all.push(WaitingUndo {
+                resource: id.to_string(),
+                held: Some(hold.to_string()),
+                plan: format!("as declared ({})", secrets::hide(plan)),
+                locks_out: *hold == Hold::Lockout,
+                is_declared: true,
+            });
+        }
+        all
+    }
 }
 
 /// The undo of one resource, ready for a dry run.
@@ -39,10 +70,17 @@ impl Preview {
         let mut all = Vec::new();
         for TrialStep { step, entries, held, cx } in self.steps() {
             let mut plan = "undo (not tried)".to_owned();
+            let locks_out = entries.iter().any(|entry| entry.may_lock_out) && held.is_some();
             if start.elapsed() < limit {
                 plan = secrets::hide(&step.preview(entries, &cx).await).into_owned();
             }
-            all.push(WaitingUndo { resource: step.resource, held, plan });
+            all.push(WaitingUndo {
+                resource: step.resource,
+                held,
+                plan,
+                locks_out,
+                is_declared: false,
+            });
         }
         all
     }
@@ -116,7 +154,7 @@ impl Preview {
                 undo::holds(own.iter().copied()).into_values().next().map(|it| it.to_string());
             let mut entries: Vec<Entry> = own.into_iter().cloned().collect();
             for entry in entries.iter_mut().filter(|it| matches!(it.fate, Fate::Held(_))) {
-                entry.fate = Fate::Due(Reason::Confirmed);
+                *entry = entry.confirmed();
             }
             all.push(TrialStep { step, entries, held, cx });
         }

@@ -17,9 +17,10 @@ use crate::stderr::tell;
 use quorate_base::ident::{HostName, ResourceId, counted};
 use quorate_exchange::deploy::Directory;
 use quorate_exchange::deploy::consent::PreviewRecord;
-use quorate_exchange::deploy::harm::{Effect, Harms};
+use quorate_exchange::deploy::harm::Harms;
 use quorate_exchange::deploy::rollout::{CheckPurpose, RolloutProgress};
 use quorate_exchange::exchange::convergence::FAILED_MAX;
+use quorate_resources::gate::Risk;
 
 pub(super) struct DeployConsole<'a, 'd> {
     pub(super) output: &'a Output,
@@ -69,7 +70,7 @@ impl DeployConsole<'_, '_> {
         // An earlier step may have confirmed the commands, and `accept` has checked the number.
         let has_limit = self.deploy.as_ref().is_some_and(|it| it.submit.allow_undo.is_some());
         let is_settled = harms.commands.iter().all(|command| seen.allows(command))
-            && harms.demanding().all(|change| has_limit && change.effect == Effect::UndoesMany);
+            && harms.demanding().all(|change| has_limit && change.effect == Risk::UndoesMany);
         if !is_settled {
             consent.obtain(harms, *yes, self.output.json).await?;
         }

@@ -6,6 +6,7 @@ mod advice;
 mod console;
 mod forecast;
 mod get;
+mod held;
 mod live;
 mod outcome;
 mod plan;

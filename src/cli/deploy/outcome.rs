@@ -2,6 +2,7 @@
 
 use serde_json::{Value as Json, json};
 
+use super::held::Held;
 use super::undone::Undos;
 use super::{EXIT_HOSTS, advice, show};
 use crate::cli::remote;
@@ -55,8 +56,12 @@ pub(super) async fn undos(rollback: &RollbackResult, connected: &Connected) -> U
     Undos(inquiry::undos(rollback, connected).await.unwrap_or_default())
 }
 
-pub(super) fn rollback_text(rollback: &RollbackResult, undos: &Undos) -> String {
-    undos.text() + &show::states(&rollback.states, None, Palette::stdout())
+pub(super) fn rollback_text(rollback: &RollbackResult, undos: &Undos, held: &Held) -> String {
+    let from = rollback.ids.last().copied().unwrap_or_default();
+    undos.text()
+        + &held.text()
+        + &show::states(&rollback.states, None, Palette::stdout())
+        + &held.advice(&format!("`{}`", show::rollback_command(from)))
 }
 
 pub(super) fn steps_need_wait() -> CommandError {

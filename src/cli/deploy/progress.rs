@@ -13,6 +13,7 @@ use crate::stderr::tell;
 use quorate_base::ident::{HostName, shown};
 use quorate_exchange::deploy::progress::grouped;
 use quorate_exchange::deploy::rollout::{RolloutExcuse, RolloutProgress};
+use quorate_resources::gate::{Trigger, needs_confirmation};
 
 /// A log names the awaited hosts only after this time. A usual deploy then prints the same on a
 /// slow machine.
@@ -63,7 +64,9 @@ pub(super) fn print(progress: RolloutProgress, checked: &Checked, output: &Outpu
         RolloutProgress::NoDeployLeft => {
             tell("warning: no deploy is left, so the hosts manage nothing until the next deploy\n");
         }
-        RolloutProgress::TurningBack(harms) => {
+        RolloutProgress::TurningBack(mut harms) => {
+            // The hosts hold the other changes, and list them afterwards.
+            harms.changes.retain(|it| !needs_confirmation(it.effect, Trigger::FailedStep.into()));
             tell(harm_text::change_lines(&harms, palette) + &forecast::lines(checked));
         }
         RolloutProgress::MarkedRolledBack(ids) => {

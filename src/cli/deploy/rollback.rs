@@ -4,10 +4,12 @@
 use serde_json::{Value as Json, json};
 
 use super::console::DeployConsole;
+use super::held::{self, Held};
 use super::{Approval, EXIT_HOSTS, Output, outcome, show, steps};
 use crate::cli::consent;
 use crate::cli::flags::{Flag, Shared as _};
 use crate::cli::outcome::{CommandResult, Completed};
+use crate::colour::Palette;
 use crate::fleet::connection::Connected;
 use crate::fleet::deploy::check::Checked;
 use crate::fleet::deploy::driver::RolloutDriver;
@@ -66,6 +68,11 @@ pub(super) async fn run(
     output.must_wait_if(!options.steps.is_empty())?;
     connected.announce();
     let known = Known::read(&*connected.store).await?;
+    // That code belongs to a rollback that has happened, so it must not cause another one.
+    if !options.dry_run && held::confirm_lockouts(&options.approval, &known, connected).await? {
+        let known = Known::read(&*connected.store).await?;
+        return Ok(Completed::text(current_states(&known, output)));
+    }
 
     let request =
         RollbackRequest { from: options.from, to: options.to, is_dry_run: options.dry_run };
@@ -99,14 +106,16 @@ async fn answer(
     connected: &Connected,
 ) -> Completed {
     let undos = outcome::undos(rollback, connected).await;
+    let held = Held::after(&rollback.states, connected).await;
     let text = if output.json {
         let mut document = document(&rollback.ids, rollback.newest, &rollback.states);
         outcome::add_collectors(&mut document, &rollback.collectors);
         undos.add_to(&mut document);
         consent::add_to(&mut document, &checked.harms);
+        held.add_to(&mut document);
         show::document(&document)
     } else {
-        outcome::rollback_text(rollback, &undos)
+        outcome::rollback_text(rollback, &undos, &held)
     };
 
     let has_problem = rollback.states.values().any(|state| state.is_bad() || state.holds_undos());
@@ -117,14 +126,22 @@ fn document(ids: &[u64], newest: Option<u64>, states: &HostStates) -> Json {
     json!({"v": 1, "rolled_back": ids, "deploy": newest, "hosts": show::states_json(states)})
 }
 
+/// The output of a command that has rolled nothing back.
+fn current_states(known: &Known, output: &Output) -> String {
+    if output.json {
+        let newest = known.deploys.newest().map(|(id, _)| id);
+        return show::document(&document(&[], newest, &known.states()));
+    }
+    show::states(&known.states(), None, Palette::stdout())
+}
+
 /// The output if the deploy `from` was rolled back before.
 fn already_done(from: u64, known: &Known, options: &Options, output: &Output) -> String {
     if output.json && options.dry_run {
         return show::rollback_plan(&Checked::default(), &[], &[], options, true);
     }
     if output.json {
-        let newest = known.deploys.newest().map(|(id, _)| id);
-        return show::document(&document(&[], newest, &known.states()));
+        return current_states(known, output);
     }
     let back = known.deploys.get(from).and_then(|record| record.rolled_back.as_ref());
     let by = back.map(|back| shown(&back.by)).unwrap_or_default();

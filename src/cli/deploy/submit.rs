@@ -7,6 +7,7 @@ use std::path::Path;
 use serde_json::{Value as Json, json};
 
 use super::console::{DeployConsole, NewDeploy};
+use super::held::{self, Held};
 use super::{
     EXIT_HOSTS, Output, Submit, advice, chosen, outcome, read_source, show, some_host_follows,
     steps, with_new,
@@ -45,7 +46,10 @@ pub(super) async fn run(
 
     let folder = path.to_owned();
     let git = task::spawn_blocking(move || source::checkout(&folder));
-    let known = Known::read(&*connected.store).await?;
+    let mut known = Known::read(&*connected.store).await?;
+    if held::confirm_lockouts(&submit.approval, &known, connected).await? {
+        known = Known::read(&*connected.store).await?;
+    }
     let mut source = read_source(path, &submit.on, submit.allow_incomplete, &known)?;
     submit.age_identity.iter().try_for_each(|identity| source.must_lack(identity))?;
     some_host_follows(&known, connected)?;
@@ -108,14 +112,16 @@ pub(super) async fn run(
         RolloutOutcome::Deployed(result) => Ok(answer(&result, &deploy, output, connected).await),
         RolloutOutcome::TurnedBack(result, rollback) => {
             let undos = outcome::undos(&rollback, connected).await;
+            let held = Held::after(&rollback.states, connected).await;
             let text = if output.json {
                 let mut document = document(&result, &deploy);
+                held.add_to(&mut document);
                 document["rolled_back"] = json!(rollback.ids);
                 undos.add_to(&mut document);
                 document["hosts_after_rollback"] = show::states_json(&rollback.states);
                 show::document(&document)
             } else {
-                outcome::rollback_text(&rollback, &undos)
+                outcome::rollback_text(&rollback, &undos, &held)
             };
             Ok(Completed::text(text).with_code(EXIT_HOSTS))
         }
@@ -140,11 +146,14 @@ async fn answer(
 
     // The deploy is over, so a failure to learn about its rules is no error.
     let mut rules = Vec::new();
+    let mut held = Held::default();
     if !output.wait().is_zero() {
+        held = Held::after(&step.states, connected).await;
         rules = inquiry::unfulfilled_rules(connected).await.unwrap_or_default();
     }
     if output.json {
         let mut document = document(result, deploy);
+        held.add_to(&mut document);
         if !rules.is_empty() {
             document["rules"] = host_texts(&rules);
         }
@@ -154,10 +163,12 @@ async fn answer(
     let mut text = outcome::deploy_text(result, Palette::stdout());
     rules.retain(|line| !step.errors.contains(line));
     text += &remote::lines(rules.iter().map(|(host, text)| (host, text.clone())));
+    text += &held.text();
     let mut judged = step.states.iter().filter(|(host, state)| !step.expected.excuses(host, state));
     if judged.any(|(_, state)| matches!(state, HostState::Failed { .. })) {
         text += &advice::after_failure(result.id, connected).await;
     }
+    text += &held.advice("this command");
     Completed::text(text).with_code(code)
 }
 

@@ -8,8 +8,9 @@ use super::check::shown_command;
 use super::source::{paths, shown_path};
 use crate::colour::{Palette, Tone};
 use quorate_base::ident::{counted, shown};
-use quorate_exchange::deploy::harm::{Effect, Harms};
+use quorate_exchange::deploy::harm::Harms;
 use quorate_exchange::deploy::progress::grouped;
+use quorate_resources::gate::Risk;
 
 /// Everything that a user confirms.
 pub(crate) fn all_lines(harms: &Harms, palette: Palette) -> String {
@@ -22,6 +23,12 @@ pub(crate) fn refusal(why: &str, harms: &Harms) -> String {
     format!("nothing was changed, because {why}; to make the changes above, pass --confirm {code}")
 }
 
+/// How to go on after the hosts have held these lockouts.
+pub(crate) fn advice_for_lockouts(lockouts: &Harms) -> String {
+    let code = lockouts.code();
+    format!("give root or an administrator with sudo another key, or pass --confirm {code}")
+}
+
 pub(crate) const NEEDS_CONSENT: &str = "a harmful change needs your consent";
 
 /// Lists the harmful changes other than `undocmd`s. Hosts with the same change share a line.
@@ -31,26 +38,27 @@ pub(crate) fn change_lines(harms: &Harms, palette: Palette) -> String {
     for change in &harms.changes {
         let details = harms.details_of(change);
         let action = match change.effect {
-            Effect::DeclaredStop | Effect::StopsService => "stops    ",
-            Effect::DeclaredRemoval | Effect::RemovesPackage => "removes  ",
-            Effect::Deletes => "deletes   data by",
+            Risk::DeclaredStop | Risk::StopsService => "stops    ",
+            Risk::DeclaredRemoval | Risk::RemovesPackage => "removes  ",
+            Risk::Deletes => "deletes   data by",
             // The host has details only if the account is still there.
-            Effect::RestoresAccess if details.is_empty() => "restores  the removed",
-            Effect::RestoresAccess | Effect::Reopens => "restores  earlier access:",
-            Effect::RestoresSudoRule => "restores  an older sudo rule:",
-            Effect::RestoresSshSetting => "restores  an older ssh setting:",
-            Effect::RestoresRelease => "restores  an older release:",
-            Effect::RestoresOriginal => "restores  the state from before quorate:",
-            Effect::RevertsCommit => "reverts  ",
-            Effect::RestoresSecret => "restores  the replaced secret",
-            Effect::Overwrites => "replaces  what `once` has protected:",
-            Effect::EmptiesRule => "empties  ",
-            Effect::ShrinksRule => "shrinks   below its `expect`:",
-            Effect::RestartsService => "restarts  below its present `min_up`:",
-            Effect::ReplacesSite => "replaces ",
-            // These are listed with their cause, in `warnings`.
-            Effect::UndoesByName => continue,
-            Effect::UndoesMany => {
+            Risk::RestoresAccess if details.is_empty() => "restores  the removed",
+            Risk::RestoresAccess | Risk::Reopens | Risk::Exposes => "restores  earlier access:",
+            Risk::RestoresSudoRule => "restores  an older sudo rule:",
+            Risk::RestoresSshSetting => "restores  an older ssh setting:",
+            Risk::RestoresRelease => "restores  an older release:",
+            Risk::RestoresOriginal => "restores  the state from before quorate:",
+            Risk::RevertsCommit => "reverts  ",
+            Risk::RestoresSecret => "restores  the replaced secret",
+            Risk::Overwrites => "replaces  what `once` has protected:",
+            Risk::EmptiesRule => "empties  ",
+            Risk::ShrinksRule => "shrinks   below its `expect`:",
+            Risk::RestartsService => "restarts  below its present `min_up`:",
+            Risk::ReplacesSite => "replaces ",
+            Risk::LocksOut => "held      a lockout by",
+            // These have lines of their own, in `warnings` and `command_lines`.
+            Risk::UndoesByName | Risk::RunsUndocmd => continue,
+            Risk::UndoesMany => {
                 *many.entry(change.host.to_string()).or_default() += 1;
                 continue;
             }
@@ -66,7 +74,7 @@ pub(crate) fn change_lines(harms: &Harms, palette: Palette) -> String {
     }
 
     let mut text = lines(rows, palette) + &advice_to_forget(harms);
-    if harms.changes.iter().any(|change| change.effect == Effect::EmptiesRule) {
+    if harms.changes.iter().any(|change| change.effect == Risk::EmptiesRule) {
         text += "check the spelling; if a rule may select nothing, give it `expect: {min: 0}`\n";
     }
     text

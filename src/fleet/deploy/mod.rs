@@ -9,6 +9,7 @@ pub(crate) mod driver;
 pub(crate) mod harm_text;
 mod healthy;
 pub(crate) mod inquiry;
+pub(crate) mod lockouts;
 mod moves;
 pub(crate) mod secrets;
 pub(crate) mod source;

@@ -8,7 +8,7 @@ use dice::Dice;
 use quorate::graph::{Graph, Vertex};
 use quorate::ident::ResourceId;
 use quorate::kind::ledger::{
-    self, Basis, Entries, Entry, Fate, Hold, Ledger, ObjectOrigin, Owner, Part, Reason, Revision,
+    self, Basis, Entries, Entry, Fate, Hold, Ledger, ObjectOrigin, Owner, Part, Revision,
     Settlement, UNDO, Verdict, View,
 };
 use quorate::spec::Value;
@@ -115,8 +115,6 @@ pub(super) struct Host {
     pub(super) announced: BTreeSet<Object>,
     /// The objects that may stay, because the site or an operator has said so.
     pub(super) kept: BTreeSet<Object>,
-    /// The objects that the lockout guard has taken out of their deploy.
-    pub(super) guarded: BTreeSet<Object>,
     /// What a dry run has predicted for the next plan.
     pub(super) preview: Option<Revision>,
     pub(super) holds: BTreeSet<String>,
@@ -150,7 +148,6 @@ impl Host {
             replaced_by: BTreeMap::new(),
             announced: BTreeSet::new(),
             kept: BTreeSet::new(),
-            guarded: BTreeSet::new(),
             preview: None,
             holds: BTreeSet::new(),
         }
@@ -235,7 +232,7 @@ impl Host {
         let mut returning = BTreeSet::new();
         for mut entry in entries {
             if matches!(entry.fate, Fate::Held(_)) {
-                entry.fate = Fate::Due(Reason::Confirmed);
+                entry = entry.confirmed();
             }
             let object = object_of(&entry.owner.id());
             let (effect, _) = kinds::undo(&entry, self.objects[object]);
@@ -304,7 +301,7 @@ impl Host {
                 let mut effects = undoer.step(view, &self.deploy.edition, event);
                 // The operator has seen the dry run of each deploy that has reached the host.
                 if let [Effect::Examine(_)] = effects[..] {
-                    let no_surprise = Event::Examined(BTreeSet::new());
+                    let no_surprise = Event::Examined(BTreeMap::new());
                     effects = undoer.step(view, &self.deploy.edition, no_surprise);
                 }
                 if plans && let Some(Effect::Save(revision)) = effects.last() {
@@ -361,10 +358,6 @@ impl Host {
             ));
             if let Fate::Held(hold) = entry.fate {
                 self.holds.insert(format!("{hold:?}"));
-            }
-            // A key from before needs no guard, because its rollback closes nothing.
-            if entry.deploy.is_none() && !entry.before["line"].is_string() {
-                self.guarded.insert(object_of(&entry.owner.id()));
             }
             self.ledger.entries.insert(entry.n, entry);
         }
@@ -532,7 +525,7 @@ impl Host {
                 return Ok(false);
             }
             let locks_out = object == KEY && self.objects[SPARE_KEY].is_none();
-            let fate = if locks_out && entry.fate == Fate::Due(Reason::Gone) {
+            let fate = if locks_out && !entry.may_lock_out {
                 Fate::Held(Hold::Lockout)
             } else {
                 self.undo(&entry)
@@ -551,7 +544,7 @@ impl Host {
         match effect {
             ledger::Effect::Undone(_) | ledger::Effect::Harmful(..) => {
                 self.check_return(entry, next);
-                if self.objects[object] == ORIGINAL && entry.fate != Fate::Due(Reason::Rollback) {
+                if self.objects[object] == ORIGINAL && !entry.is_rollback() {
                     self.replaced_by.insert(object, self.deploy.id);
                 }
                 self.objects[object] = next;

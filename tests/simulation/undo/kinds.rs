@@ -1,7 +1,8 @@
 //! Models what each kind records, and what its undo does to the state of an object. The real kinds
 //! say what a resource claims, which entries outlast it, and what an effect brings back.
 
-use quorate::kind::ledger::{Effect, Entry, Fate, PUT_BACK, Part, Reason, UndoHarm};
+use quorate::kind::ledger::{Effect, Entry, Fate, PUT_BACK, Part};
+use quorate_resources::gate::Risk;
 use serde_json::{Value as Json, json};
 
 use super::site::{COMMANDS, LOGIN_KEY, MEMBERSHIP, Object, PACKAGE, SERVICE, object_of};
@@ -13,10 +14,9 @@ pub(super) type State = Option<usize>;
 /// The state of each object that a host has before its first deploy.
 pub(super) const ORIGINAL: State = Some(0);
 
-const ROLLBACK: Fate = Fate::Due(Reason::Rollback);
 const REMOVED: Effect = Effect::Undone(["remove", "removed"]);
 const RESTORED: Effect = Effect::Undone(PUT_BACK);
-const REOPENED: Effect = Effect::Harmful(PUT_BACK, UndoHarm::RestoresAccess);
+const REOPENED: Effect = Effect::Harmful(PUT_BACK, Risk::Reopens);
 
 /// Whether a resource that claims the part goes on with this entry.
 pub(super) fn is_open(entry: &Entry) -> bool {
@@ -51,7 +51,7 @@ pub(super) fn before<'e>(
             json!(Vec::from_iter(now.filter(|_| !is_given).map(|_| "sudo")))
         }
         (MEMBERSHIP, _) => {
-            let returns = |it: &Entry| it.fate == ROLLBACK && it.before == json!(["sudo"]);
+            let returns = |it: &Entry| it.is_rollback() && it.before == json!(["sudo"]);
             json!(now.is_some() || others.any(returns))
         }
         (SERVICE, _) | (_, Part::Existence) => json!(now.is_some()),
@@ -72,7 +72,7 @@ pub(super) fn written_part(object: Object, existence: &Entry) -> Option<Part> {
 /// What the undo of an entry does to an object in the state `now`, and the state after it.
 pub(super) fn undo(entry: &Entry, now: State) -> (Effect, State) {
     let object = object_of(&entry.owner.id());
-    let is_rollback = entry.fate == ROLLBACK;
+    let is_rollback = entry.is_rollback();
     let before = &entry.before;
     let old_value = before.as_str().and_then(|text| text.parse().ok());
 

@@ -20,7 +20,6 @@ use super::site::{COMMANDS, LOGIN_KEY, MEMBERSHIP, OBJECTS, Object, object_of};
 /// Where the entry of a command comes from.
 #[derive(Clone, Copy)]
 pub(super) struct Provenance {
-    made_by: u64,
     /// The last deploy that has declared it on this host.
     declared_by: u64,
     /// Whether its undo has been allowed since that declaration.
@@ -58,11 +57,7 @@ impl Host {
             let id = entry.owner.id();
             let old = self.ledger.provenance.get(&entry.n).copied();
             if entry.fate == Fate::Managed && self.process.owners.graph.vertices.contains_key(&id) {
-                let new = Provenance {
-                    made_by: old.map_or(self.deploy.id, |old| old.made_by),
-                    declared_by: self.deploy.id,
-                    is_allowed: false,
-                };
+                let new = Provenance { declared_by: self.deploy.id, is_allowed: false };
                 self.ledger.provenance.insert(entry.n, new);
             } else if let Some(old) =
                 old.filter(|old| entry.is_due() && self.has_consent(object_of(&id), old))
@@ -81,11 +76,11 @@ impl Host {
         }
     }
 
-    /// Whether a user has confirmed the command since its last declaration, or its deploy failed.
+    /// Whether a user has confirmed the command since its last declaration.
     fn has_consent(&self, command: Object, of: &Provenance) -> bool {
         self.known.iter().any(|deploy| {
             let showing = match &deploy.rollback {
-                Some(rollback) if rollback.is_automatic => return deploy.id == of.made_by,
+                Some(rollback) if rollback.is_automatic => return false,
                 Some(rollback) if rollback.highest >= of.declared_by => &rollback.showing,
                 None if deploy.id > of.declared_by => &deploy.showing,
                 _ => return false,
@@ -182,18 +177,16 @@ impl Host {
 
         // Whoever rolls back the deploy that has replaced a state asks for that state.
         let replacer = self.known.iter().find(|it| Some(&it.id) == self.replaced_by.get(&object));
-        let is_taken_back = entry.fate == Fate::Due(Reason::Rollback)
-            && replacer.is_none_or(|deploy| deploy.rollback.is_some());
+        let is_taken_back =
+            entry.is_rollback() && replacer.is_none_or(|deploy| deploy.rollback.is_some());
         let is_expected = is_taken_back || self.announced.contains(&object);
         self.demand(is_expected, object, "gets its past back unannounced");
     }
 
     /// Checks the sixth promise against a twin that has had the same deploys.
     pub(super) fn check_same_state(&self, twin: &Host, forgotten: &BTreeSet<Object>) {
-        // `forget` leaves an object as it is, also when a rollback passes that deploy. And no
-        // rollback takes back a way into the host for which a held one has gone.
-        let exempt = &(forgotten | &self.guarded) | &twin.guarded;
-        for object in OBJECTS.filter(|object| !exempt.contains(object)) {
+        // `forget` leaves an object as it is, also when a rollback passes that deploy.
+        for object in OBJECTS.filter(|object| !forgotten.contains(object)) {
             let [own, other] = [self, twin].map(|host| host.objects[object]);
             let violation = format!("is {own:?} after one rollback, but {other:?} after several");
             self.demand(own == other, object, &violation);

@@ -11,9 +11,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::harm::{Effect, Harms};
+use super::harm::Harms;
 use super::{Deploys, RunningDeploy};
 use quorate_base::ident::{HostName, ResourceId};
+use quorate_resources::gate::Risk;
 use quorate_resources::undo::consent::{Notice, fingerprint_by_name};
 
 /// An `undocmd` that a deploy or a rollback would run on one host.
@@ -52,9 +53,8 @@ impl PreviewRecord {
             self.add(&command.host, command.fingerprint.clone());
         }
         // No host asks for the other changes, and there may be thousands of them.
-        let is_on_host = |effect| {
-            !matches!(effect, Effect::UndoesByName | Effect::UndoesMany | Effect::RevertsCommit)
-        };
+        let is_on_host =
+            |effect| !matches!(effect, Risk::UndoesByName | Risk::UndoesMany | Risk::RevertsCommit);
         for change in harms.demanding().filter(|change| is_on_host(change.effect)) {
             self.confirm_undo(&change.host, &change.subject);
         }

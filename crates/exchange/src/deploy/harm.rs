@@ -1,5 +1,5 @@
-//! Decides which changes are harmful, and which of those need consent: what the site says happens
-//! unasked, and what it only implies does not.
+//! Lists the destructive changes of a command, and makes the code that confirms them. The gate in
+//! [`quorate_resources::gate`] says which of them need that.
 //!
 //! The comparison goes by the service, package, user or key that a resource manages. So a renamed
 //! resource does no harm, and a key cannot return unnoticed under another name.
@@ -9,14 +9,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::Serialize;
-
 use super::consent::UndoCommand;
 use super::directory::digest;
 use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::spec::{Fields, UndoPolicy, UndoWhen};
+use quorate_resources::gate::{Occasion, Risk, needs_confirmation};
 use quorate_resources::kind::{self, Harm, Stake, ledger};
-use quorate_resources::ledger::{Owner, UndoForecast, UndoHarm};
+use quorate_resources::ledger::{Owner, UndoForecast};
 use quorate_resources::undo::consent::fingerprint_by_name;
 
 /// The length of the part of a code that stands for what the site tells.
@@ -33,106 +32,10 @@ pub fn kinds() -> impl Iterator<Item = &'static str> {
     kind::all().iter().filter(|kind| kind.conduct.harm.stake.is_some()).map(|kind| kind.name())
 }
 
-/// What a harmful change does.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Effect {
-    /// The site says `state: stopped`.
-    #[serde(rename = "stops-service")]
-    DeclaredStop,
-    /// An undo stops a service.
-    StopsService,
-    /// The site says `state: uninstalled`.
-    #[serde(rename = "removes-package")]
-    DeclaredRemoval,
-    /// An undo uninstalls a package.
-    RemovesPackage,
-    /// The site says `state: absent` or `purge` for a path.
-    Deletes,
-    /// A removed user or ssh key returns.
-    RestoresAccess,
-    /// An older password, shell, group, key or mode returns.
-    #[serde(rename = "restores-access")]
-    Reopens,
-    RestoresSudoRule,
-    RestoresSshSetting,
-    RestoresRelease,
-    /// Any other state from before quorate returns. Only a host can report this.
-    RestoresOriginal,
-    /// A secret gets the value that a later deploy has replaced.
-    RestoresSecret,
-    /// A resource loses `once`, and replaces what others have written.
-    Overwrites,
-    /// A rule that has a result now would select nothing.
-    EmptiesRule,
-    /// The removal of a host takes a rule below the `min` of its `expect`.
-    ShrinksRule,
-    /// The removal of a host lets a service restart, which its present `min_up` forbids.
-    RestartsService,
-    RevertsCommit,
-    /// A site with another name takes the place of one that has resources.
-    ReplacesSite,
-    /// Any undo that follows from a selector that matches no host.
-    #[serde(rename = "undoes")]
-    UndoesByName,
-    /// One of more undos than a host runs unasked.
-    UndoesMany,
-}
-
-/// The circumstances of a change on one host.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Occasion {
-    pub is_rollback: bool,
-    /// Whether the current or the next site of the host has `confirm: true`.
-    pub confirms: bool,
-}
-
-impl Effect {
-    /// The one rule for consent. An `undocmd` always needs it.
-    pub fn needs_consent(self, Occasion { is_rollback, confirms }: Occasion) -> bool {
-        match self {
-            Effect::DeclaredStop | Effect::DeclaredRemoval | Effect::Deletes => confirms,
-            // A new site names the user or the key, whereas a rollback names only a deploy.
-            Effect::RestoresAccess => is_rollback || confirms,
-            Effect::RestoresSecret => is_rollback,
-            // These are the purpose of a rollback.
-            Effect::RestoresRelease
-            | Effect::RestoresOriginal
-            | Effect::RevertsCommit
-            | Effect::ReplacesSite
-            | Effect::UndoesMany => !is_rollback,
-            Effect::StopsService
-            | Effect::RemovesPackage
-            | Effect::Reopens
-            | Effect::RestoresSudoRule
-            | Effect::RestoresSshSetting
-            | Effect::Overwrites
-            | Effect::EmptiesRule
-            | Effect::ShrinksRule
-            | Effect::RestartsService
-            | Effect::UndoesByName => true,
-        }
-    }
-}
-
-impl From<UndoHarm> for Effect {
-    fn from(harm: UndoHarm) -> Effect {
-        match harm {
-            UndoHarm::StopsService => Effect::StopsService,
-            UndoHarm::RemovesPackage => Effect::RemovesPackage,
-            UndoHarm::RestoresAccess => Effect::Reopens,
-            UndoHarm::RestoresSudoRule => Effect::RestoresSudoRule,
-            UndoHarm::RestoresSshSetting => Effect::RestoresSshSetting,
-            UndoHarm::RestoresRelease => Effect::RestoresRelease,
-            UndoHarm::Overwrites => Effect::Overwrites,
-        }
-    }
-}
-
 /// A harmful change on one host, other than an `undocmd`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HarmfulChange {
-    pub effect: Effect,
+    pub effect: Risk,
     /// The resource, or a description of the rule, the secret, the commit or the site.
     pub subject: String,
     pub host: HostName,
@@ -140,8 +43,8 @@ pub struct HarmfulChange {
 }
 
 impl HarmfulChange {
-    pub fn new(host: &HostName, effect: Effect, subject: String, occasion: Occasion) -> Self {
-        let needs_consent = effect.needs_consent(occasion);
+    pub fn new(host: &HostName, effect: Risk, subject: String, occasion: Occasion) -> Self {
+        let needs_consent = needs_confirmation(effect, occasion);
         HarmfulChange { effect, subject, host: host.clone(), needs_consent }
     }
 
@@ -151,11 +54,10 @@ impl HarmfulChange {
 
     /// Whether a forecast of the same host has this change.
     fn is_in(&self, forecast: &UndoForecast) -> bool {
-        let effect =
-            if self.effect == Effect::RestoresAccess { Effect::Reopens } else { self.effect };
+        let effect = if self.effect == Risk::RestoresAccess { Risk::Reopens } else { self.effect };
         self.subject == forecast.resource
             && forecast.held.is_none()
-            && forecast.harms.iter().any(|harm| Effect::from(*harm) == effect)
+            && forecast.harms.contains(&effect)
     }
 }
 
@@ -175,11 +77,11 @@ pub struct Harms {
     pub changes: BTreeSet<HarmfulChange>,
     /// Those of the `changes` that depend on a host's past, and that it has not confirmed.
     pub guessed: BTreeSet<HarmfulChange>,
-    /// What each [`Effect::RestoresOriginal`] brings back, by host and resource.
+    /// What each [`Risk::RestoresOriginal`] brings back, by host and resource.
     originals: BTreeMap<(HostName, String), Vec<String>>,
     /// What the other changes consist of, likewise.
     details: BTreeMap<(HostName, String), Vec<String>>,
-    /// The name that causes each [`Effect::UndoesByName`], by resource.
+    /// The name that causes each [`Risk::UndoesByName`], by resource.
     pub unmatched_names: BTreeMap<String, String>,
     /// The resources that a host has said it would undo.
     undone: BTreeSet<(HostName, String)>,
@@ -192,7 +94,8 @@ pub struct Harms {
 }
 
 impl Harms {
-    /// The harms of the undos that a host has found by itself.
+    /// The harms that a host has found by itself. It lists an explicit change only if its site has
+    /// `confirm: true`.
     pub fn of_host(host: &HostName, forecasts: &[UndoForecast]) -> Harms {
         let mut harms = Harms::default();
         for forecast in forecasts.iter().filter(|forecast| forecast.held.is_none()) {
@@ -207,14 +110,22 @@ impl Harms {
                 });
             }
         }
-        harms.correct(host, forecasts, Occasion::default());
+        harms.correct(host, forecasts, Occasion { confirms: true, ..Occasion::default() });
         harms
     }
 
-    /// The subjects of all that needs consent.
-    pub fn subjects(&self) -> BTreeSet<String> {
-        let commands = self.commands.iter().map(|command| command.resource.to_string());
-        commands.chain(self.demanding().map(|change| change.subject.clone())).collect()
+    /// The lockouts that these hosts hold, each with its resource.
+    pub fn of_lockouts(held: impl IntoIterator<Item = (HostName, String)>) -> Harms {
+        let mut harms = Harms::default();
+        for (host, resource) in held {
+            harms.changes.insert(HarmfulChange::new(
+                &host,
+                Risk::LocksOut,
+                resource,
+                Occasion::default(),
+            ));
+        }
+        harms
     }
 
     pub fn is_empty(&self) -> bool {
@@ -225,7 +136,7 @@ impl Harms {
     pub fn details_of(&self, change: &HarmfulChange) -> &[String] {
         let key = (change.host.clone(), change.subject.clone());
         let all = match change.effect {
-            Effect::RestoresOriginal => &self.originals,
+            Risk::RestoresOriginal => &self.originals,
             _ => &self.details,
         };
         all.get(&key).map_or(&[], Vec::as_slice)
@@ -238,7 +149,7 @@ impl Harms {
             let is_undo = self.guessed.contains(change)
                 || self.undone.contains(&(change.host.clone(), change.subject.clone()));
             // The cure for a misspelt host is to correct its name.
-            let has_other_cure = matches!(change.effect, Effect::UndoesByName | Effect::Overwrites);
+            let has_other_cure = matches!(change.effect, Risk::UndoesByName | Risk::Overwrites);
             if is_undo && !self.is_rollback && !has_other_cure {
                 resources.insert(change.subject.as_str());
             }
@@ -290,22 +201,22 @@ impl Harms {
         }
 
         for forecast in answer.iter().filter(|forecast| forecast.held.is_none()) {
-            let mut effects = Vec::from_iter(forecast.harms.iter().copied().map(Effect::from));
+            let mut effects = forecast.harms.clone();
             let key = (host.clone(), forecast.resource.clone());
             if forecast.changes && !(forecast.harms.is_empty() && forecast.returns.is_empty()) {
                 self.undone.insert(key.clone());
             }
             self.details.insert(key.clone(), forecast.details.clone());
             if !forecast.returns.is_empty() {
-                effects.push(Effect::RestoresOriginal);
+                effects.push(Risk::RestoresOriginal);
                 self.originals.insert(key, forecast.returns.clone());
             }
 
             for effect in effects {
                 let change = HarmfulChange::new(host, effect, forecast.resource.clone(), occasion);
-                let as_return = HarmfulChange { effect: Effect::RestoresAccess, ..change.clone() };
+                let as_return = HarmfulChange { effect: Risk::RestoresAccess, ..change.clone() };
                 let is_listed = self.changes.contains(&change)
-                    || (effect == Effect::Reopens && self.changes.contains(&as_return));
+                    || (effect == Risk::Reopens && self.changes.contains(&as_return));
                 if !is_listed && change.needs_consent {
                     self.corrections.insert(change.line());
                     self.reported.insert(change.line());
@@ -372,10 +283,10 @@ impl Declared {
     }
 
     /// The effect if the site declares the loss, and the effect if an undo causes it.
-    fn effects_of_loss(&self) -> Option<(Effect, Effect)> {
+    fn effects_of_loss(&self) -> Option<(Risk, Risk)> {
         match self.stake {
-            Stake::Service => Some((Effect::DeclaredStop, Effect::StopsService)),
-            Stake::Package => Some((Effect::DeclaredRemoval, Effect::RemovesPackage)),
+            Stake::Service => Some((Risk::DeclaredStop, Risk::StopsService)),
+            Stake::Package => Some((Risk::DeclaredRemoval, Risk::RemovesPackage)),
             Stake::Account | Stake::Key => None,
         }
     }
@@ -412,7 +323,7 @@ impl Inventory {
         &self,
         new: &Inventory,
         undone: &BTreeSet<&ResourceId>,
-    ) -> Vec<(Effect, ResourceId)> {
+    ) -> Vec<(Risk, ResourceId)> {
         let mut effects = Vec::new();
         for (object, declared) in new.0.iter().filter(|(_, it)| !it.is_present) {
             if self.0.get(object).is_none_or(|old| old.is_present) {
@@ -430,7 +341,7 @@ impl Inventory {
                 effects.extend(loss.map(|(_, by_undo)| (by_undo, declared.id.clone())));
             } else if declared.stake == Stake::Key {
                 // A rollback puts back the key that `state: absent` has removed.
-                effects.push((Effect::RestoresAccess, declared.id.clone()));
+                effects.push((Risk::RestoresAccess, declared.id.clone()));
             }
         }
         effects
@@ -523,7 +434,7 @@ mod tests {
 
     #[test]
     fn only_a_new_stop_or_removal_is_harmful() {
-        use Effect::{DeclaredRemoval, DeclaredStop, RemovesPackage, RestoresAccess, StopsService};
+        use Risk::{DeclaredRemoval, DeclaredStop, RemovesPackage, RestoresAccess, StopsService};
         let running = "svc: [{name: a, state: running, startup: enabled}]";
         let stopped = "svc: [{name: a, state: stopped}]";
         let installed = "pkg: [{name: a, state: installed}]";
@@ -546,23 +457,6 @@ mod tests {
             let undone = policy.resources.keys().filter(|_| is_undone).collect();
             let found = before.effects(&after, &undone).into_iter().map(|(effect, _)| effect);
             assert_eq!(Vec::from_iter(found), Vec::from_iter(wanted), "{old} -> {new}");
-        }
-    }
-
-    #[test]
-    fn only_what_the_site_implies_needs_consent() {
-        let rollback = Occasion { is_rollback: true, confirms: false };
-        let confirming = Occasion { is_rollback: false, confirms: true };
-        for (effect, wanted) in [
-            (Effect::DeclaredStop, [false, false, true]),
-            (Effect::Deletes, [false, false, true]),
-            (Effect::StopsService, [true, true, true]),
-            (Effect::RestoresOriginal, [true, false, true]),
-            (Effect::RestoresAccess, [false, true, true]),
-            (Effect::RevertsCommit, [true, false, true]),
-        ] {
-            let occasions = [Occasion::default(), rollback, confirming];
-            assert_eq!(occasions.map(|it| effect.needs_consent(it)), wanted, "{effect:?}");
         }
     }
 
@@ -591,10 +485,10 @@ mod tests {
     }
 
     /// The guess that h1 stops `svc[a]`, corrected by an answer with these harms.
-    fn answered(harms: Option<&[(&str, UndoHarm)]>) -> Harms {
+    fn answered(harms: Option<&[(&str, Risk)]>) -> Harms {
         let host = HostName::parse("h1").unwrap();
         let change = HarmfulChange {
-            effect: Effect::StopsService,
+            effect: Risk::StopsService,
             subject: "svc[a]".to_owned(),
             host: host.clone(),
             needs_consent: true,
@@ -602,7 +496,7 @@ mod tests {
         let changes = BTreeSet::from([change]);
         let mut all = Harms { guessed: changes.clone(), changes, ..Harms::default() };
         if let Some(harms) = harms {
-            let forecast = |(resource, harm): &(&str, UndoHarm)| UndoForecast {
+            let forecast = |(resource, harm): &(&str, Risk)| UndoForecast {
                 resource: (*resource).to_owned(),
                 harms: vec![*harm],
                 ..UndoForecast::default()
@@ -614,8 +508,8 @@ mod tests {
 
     #[test]
     fn code_of_a_plan_fails_only_for_a_further_harm() {
-        let stop = ("svc[a]", UndoHarm::StopsService);
-        let rule = ("file[/etc/sudoers]", UndoHarm::RestoresSudoRule);
+        let stop = ("svc[a]", Risk::StopsService);
+        let rule = ("file[/etc/sudoers]", Risk::RestoresSudoRule);
         let guess = answered(None);
         let [nothing, same, other, both] =
             [&[][..], &[stop], &[rule], &[stop, rule]].map(|harms| answered(Some(harms)));
@@ -646,7 +540,7 @@ mod tests {
         let rule = UndoForecast {
             resource: "line[sudo]".to_owned(),
             changes: true,
-            harms: vec![UndoHarm::RestoresSudoRule],
+            harms: vec![Risk::RestoresSudoRule],
             ..UndoForecast::default()
         };
         let edited_key = UndoForecast {
@@ -668,8 +562,7 @@ mod tests {
         let code = |host, needs_consent| {
             let host = HostName::parse(host).unwrap();
             let subject = "svc[a]".to_owned();
-            let change =
-                HarmfulChange { effect: Effect::StopsService, subject, host, needs_consent };
+            let change = HarmfulChange { effect: Risk::StopsService, subject, host, needs_consent };
             Harms { changes: [change].into(), ..Harms::default() }.code()
         };
         assert_eq!(code("h1", false), Harms::default().code());

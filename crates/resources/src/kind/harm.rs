@@ -7,7 +7,7 @@ use quorate_base::spec::Fields;
 /// What a resource keeps on its host, if losing it or getting it back needs consent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stake {
-    /// It is harmful to stop it.
+    /// It is harmful to stop or unmount it.
     Service,
     /// It is harmful to remove it.
     Package,

@@ -2,7 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use super::{Effect, Entry, Fate, Hold, Reason, UndoForecast, UndoHarm, Verb, Verdict};
+use super::{Effect, Entry, Fate, Hold, UndoForecast, Verb, Verdict};
+use crate::gate::Risk;
 use quorate_base::ident::counted;
 
 /// How many kept parts a step names. Those of an archive could displace all other events.
@@ -14,7 +15,7 @@ pub(super) struct Effects {
     verbs: Vec<Verb>,
     changed_paths: Vec<String>,
     kept: Vec<String>,
-    harms: Vec<UndoHarm>,
+    harms: Vec<Risk>,
     details: Vec<String>,
     /// The object of the last harmful change.
     harmed: Option<String>,
@@ -48,7 +49,7 @@ impl Effects {
             }
         }
 
-        self.is_rollback |= entry.fate == Fate::Due(Reason::Rollback);
+        self.is_rollback |= entry.is_rollback();
         let fate = match effect {
             // What stays is the rule that has just returned, and the harm says so.
             Effect::StillOpen(_) if self.harmed.as_ref() == Some(&claim.object) => {
@@ -204,7 +205,7 @@ mod tests {
 
     #[test]
     fn rule_that_returns_is_not_said_to_stay() {
-        let rule = Effect::Harmful(PUT_BACK, UndoHarm::RestoresSudoRule);
+        let rule = Effect::Harmful(PUT_BACK, Risk::RestoresSudoRule);
         let mut all = Effects::default();
         all.add(&entry(), rule.with_details(vec!["its rule".to_owned()]));
         all.add(&entry(), Effect::StillOpen("a sudo rule stays".to_owned()));

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
 use super::{CollectedFrom, SharedOwner};
+use crate::gate::{Consequence, Returning, Risk};
 use crate::kind::ARCHIVE;
 use crate::kinds::file::snapshot::{DIRECTORY, LINK, MISSING};
 use quorate_base::ident::ResourceId;
@@ -127,6 +128,15 @@ pub struct Entry {
     /// Whether the agent has managed the part before it had a ledger. `before` is then no original.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub adopted: bool,
+    /// Whether the undo belongs to a rollback. A hold and its confirmation do not change that.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub in_rollback: bool,
+    /// Whether an operator has confirmed that the undo locks the administrators out.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub may_lock_out: bool,
+    /// The resources of the other sites on this machine that claim the part too.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) sharers: Vec<Owner>,
     #[serde(flatten)]
     pub owner: SharedOwner,
 }
@@ -148,6 +158,9 @@ impl Entry {
             declared_by: None,
             inherited: false,
             adopted: false,
+            in_rollback: false,
+            may_lock_out: false,
+            sharers: Vec::new(),
             owner,
         }
     }
@@ -159,6 +172,30 @@ impl Entry {
 
     pub fn is_due(&self) -> bool {
         matches!(self.fate, Fate::Due(_))
+    }
+
+    /// Whether the due undo restores the state before a deploy, instead of ending a resource.
+    pub fn is_rollback(&self) -> bool {
+        self.fate == Fate::Due(Reason::Rollback)
+            || (self.fate == Fate::Due(Reason::Confirmed) && self.in_rollback)
+    }
+
+    /// The entry with a fate that ends its undo, and so all that was decided about that.
+    #[must_use]
+    pub(crate) fn with_fate(&self, fate: Fate) -> Entry {
+        Entry { fate, in_rollback: false, may_lock_out: false, ..self.clone() }
+    }
+
+    /// The entry after an operator has overruled its hold, and only that one.
+    #[must_use]
+    pub fn confirmed(&self) -> Entry {
+        let may_lock_out = self.fate == Fate::Held(Hold::Lockout);
+        Entry { fate: Fate::Due(Reason::Confirmed), may_lock_out, ..self.clone() }
+    }
+
+    /// Whether the entry stands for a file whose content others may have written since `once`.
+    pub fn is_protected_by_once(&self) -> bool {
+        self.claim.aspect == Part::Existence && self.owner.has_once() && self.is_open()
     }
 
     pub fn is_done(&self) -> bool {
@@ -301,6 +338,19 @@ pub enum Hold {
     Unseen,
     #[error("it needs your consent")]
     Unconfirmed,
+    /// Only a declared resource is held for this reason, so no ledger has it.
+    #[error("the rollback would give a revoked access back")]
+    Revoked,
+}
+
+impl Hold {
+    pub(crate) fn because_of(risk: Risk) -> Hold {
+        match risk.consequence() {
+            Consequence::LocksOut => Hold::Lockout,
+            Consequence::BringsBack(Returning::Access) => Hold::Revoked,
+            _ => Hold::Unconfirmed,
+        }
+    }
 }
 
 /// The resource that has claimed a part last.
@@ -394,4 +444,10 @@ pub struct Basis {
     /// The resources that had failed or were blocked, each with a digest of its fields.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub failing: BTreeMap<String, String>,
+    /// The name of a local site. Empty for a deploy, and in a ledger of version 0.10.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub graph: String,
+    /// The last basis of each other site that shares the machine.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub others: Vec<Basis>,
 }

@@ -218,6 +218,10 @@ impl Ledger {
         Ok(archive)
     }
 
+    pub(crate) fn folder(&self) -> &Path {
+        &self.folder
+    }
+
     /// The file with the original content of an entry.
     pub(crate) fn original(state_dir: &Path, n: u64) -> PathBuf {
         state_dir.join(FOLDER).join(CONTENT).join(n.to_string())

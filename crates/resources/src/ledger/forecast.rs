@@ -2,22 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::gate::Risk;
 use crate::graph::Vertex;
 use crate::kinds::account::access::may_open_a_way;
-
-/// A harm that an undo does, or a resource whose earlier fields return in a rollback.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum UndoHarm {
-    StopsService,
-    RemovesPackage,
-    RestoresAccess,
-    RestoresSudoRule,
-    RestoresSshSetting,
-    RestoresRelease,
-    /// The resource has lost `once`.
-    Overwrites,
-}
 
 /// What happens to the fields of a resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,17 +57,28 @@ pub struct UndoForecast {
     pub command: Option<String>,
     /// The first paths that change.
     pub paths: Vec<String>,
-    pub harms: Vec<UndoHarm>,
+    pub harms: Vec<Risk>,
     /// What those harms consist of, such as the sudo rule that returns.
     pub details: Vec<String>,
-    /// The other states from before quorate that come back, such as `its old content`. They are no
-    /// [`UndoHarm`], because an older client would reject the whole answer for a new one.
+    /// The other states from before quorate that come back, such as `its old content`. They are not
+    /// among the `harms`, because an older client would reject the whole answer for a new name.
     pub returns: Vec<String>,
     /// What stays although an operator would expect it to go or to return, each with the reason.
     pub warnings: Vec<String>,
 }
 
 impl UndoForecast {
+    /// All that the undo would do, for the gate. A held undo does nothing.
+    pub fn risks(&self) -> Vec<Risk> {
+        if self.held.is_some() {
+            return Vec::new();
+        }
+        let mut risks = self.harms.clone();
+        risks.extend((!self.returns.is_empty()).then_some(Risk::RestoresOriginal));
+        risks.extend(self.command.as_ref().map(|_| Risk::RunsUndocmd));
+        risks
+    }
+
     /// Removes the secrets that this process knows from all texts.
     pub fn hide_secrets(&mut self) {
         let UndoForecast { plan, command, paths, warnings, returns, details, .. } = self;

@@ -66,6 +66,12 @@ struct Head {
     inherited: bool,
     #[serde(default)]
     adopted: bool,
+    #[serde(default)]
+    in_rollback: bool,
+    #[serde(default)]
+    may_lock_out: bool,
+    #[serde(default)]
+    sharers: Vec<Owner>,
 }
 
 pub(super) struct LineReader<'a> {
@@ -111,6 +117,9 @@ impl<'a> LineReader<'a> {
             declared_by: head.declared_by,
             inherited: head.inherited,
             adopted: head.adopted,
+            in_rollback: head.in_rollback,
+            may_lock_out: head.may_lock_out,
+            sharers: head.sharers,
             owner,
         })
     }

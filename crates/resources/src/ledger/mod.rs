@@ -38,7 +38,7 @@ pub use self::collected::CollectedFrom;
 pub use self::entry::{Basis, Deploy, Entry, Fate, Hold, Owner, Part, Reason};
 pub(crate) use self::entry::{Claim, fields_of, stored};
 pub use self::file::{Entries, Ledger, Revision, View};
-pub use self::forecast::{OtherChanges, Passage, UndoForecast, UndoHarm};
+pub use self::forecast::{OtherChanges, Passage, UndoForecast};
 pub(crate) use self::needs::Needs;
 pub use self::past::{ObjectOrigin, returning};
 pub(crate) use self::profile::{Patience, Profile, Room, Stage};
@@ -52,6 +52,7 @@ pub(crate) use self::step::Refusal;
 pub use self::step::{Report, SECRET, Step, UNDO, Verdict};
 pub(crate) use self::swap::Swapped;
 pub use self::swap::{OldEdits, Predecessors, Swap};
+use crate::gate::Risk;
 use crate::kind::fields::flag;
 use crate::kind::{Context, Kind, Outcome, Replaced, str_field};
 use crate::kinds::account::access::{self, Loss};
@@ -135,7 +136,7 @@ pub trait Undo: Debug + Sync {
     fn discount(&self, _entry: &mut Entry, _older: &Entry) {}
 
     /// The access that can come back when these fields leave or return, as far as they tell.
-    fn may_restore(&self, _id: &ResourceId, _fields: &Fields, _: Passage) -> Option<UndoHarm> {
+    fn may_restore(&self, _id: &ResourceId, _fields: &Fields, _: Passage) -> Option<Risk> {
         None
     }
 
@@ -232,7 +233,7 @@ pub enum Effect {
     Nothing,
     Undone(Verb),
     /// The part is undone, and that does harm.
-    Harmful(Verb, UndoHarm),
+    Harmful(Verb, Risk),
     /// A change, with words for a preview. They describe the harm of the step. If that does none,
     /// they name a state from before quorate.
     Detailed(Box<Effect>, Vec<String>),
@@ -259,7 +260,7 @@ impl Effect {
     }
 
     /// Marks a change as harmful.
-    pub(crate) fn with_harm(self, harm: Option<UndoHarm>) -> Effect {
+    pub(crate) fn with_harm(self, harm: Option<Risk>) -> Effect {
         match (self, harm) {
             (Effect::Undone(verb), Some(harm)) => Effect::Harmful(verb, harm),
             (effect, _) => effect,
@@ -289,16 +290,13 @@ impl Effect {
 
 impl Job {
     pub(crate) fn is_rollback(&self) -> bool {
-        self.entry.fate == Fate::Due(Reason::Rollback)
+        self.entry.is_rollback()
     }
 
-    /// Whether the undo must be held, because this loss would close the last way into the host. An
-    /// operator and a rollback may do that.
+    /// Whether the undo must be held, because this loss would close the last way into the host. No
+    /// trigger counts as a confirmation of that.
     pub(crate) fn locks_out(&self, loss: Loss<'_>) -> Result<bool, String> {
-        if matches!(self.entry.fate, Fate::Due(Reason::Rollback | Reason::Confirmed)) {
-            return Ok(false);
-        }
-        access::closes_last_way(loss, &self.cx)
+        Ok(!self.entry.may_lock_out && access::closes_last_way(&[loss], &self.cx)?)
     }
 
     /// The effect if the old state cannot come back. That is news only in a rollback.
@@ -388,7 +386,7 @@ pub(crate) fn profile_of_edit(entry: &Entry) -> Profile {
 }
 
 /// [`Undo::may_restore`] for a kind whose resources write into files.
-pub(crate) fn may_restore_rules(claims: &[Claim]) -> Option<UndoHarm> {
+pub(crate) fn may_restore_rules(claims: &[Claim]) -> Option<Risk> {
     claims.iter().find_map(|claim| match &claim.aspect {
         Part::Tree(_) => rules::harm_in(claim.path()?),
         part if *part == Part::Content || part.is_edit() => rules::harm_at(claim.path()?),
@@ -401,8 +399,13 @@ pub fn removes(fields: &Fields) -> bool {
     matches!(str_field(fields, "state"), Some("absent" | "uninstalled"))
 }
 
+/// Whether a resource deletes a path, or the unmanaged files below it.
+pub fn deletes_files(id: &ResourceId, fields: &Fields) -> bool {
+    id.kind() == "file" && (removes(fields) || flag(fields, "purge"))
+}
+
 /// Whether a resource with these fields replaces a content or a password that others have set.
-pub(crate) fn overwrites(fields: &Fields) -> bool {
+pub fn overwrites(fields: &Fields) -> bool {
     let written = ["content", "source", "template", "fragments", "url", "password"];
     !flag(fields, "once")
         && !removes(fields)

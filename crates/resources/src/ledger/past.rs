@@ -4,7 +4,7 @@
 //! it puts back what the agent has found. The second is harmful, because nobody has asked for that
 //! state since the site replaced it.
 
-use super::{Claim, Effect, Entry, Fate, PUT_BACK, Part, Reason, Step, Verb};
+use super::{Claim, Effect, Entry, PUT_BACK, Part, Step, Verb};
 
 /// Where the object of an entry comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,7 +22,7 @@ pub fn returning(
 ) -> Option<String> {
     // A rollback is meant to bring things back, and a harmful effect has its own name.
     let (Effect::Undone(verb) | Effect::Partly(verb, _)) = effect else { return None };
-    if entry.fate == Fate::Due(Reason::Rollback) {
+    if entry.is_rollback() {
         return None;
     }
     let what = super::of(&entry.kind)?.returning(entry, *verb)?;

@@ -196,7 +196,8 @@ impl Replacement {
             may_return: false,
             ledger: any.ledger.clone(),
         };
-        let as_rollback = |entry| Entry { fate: Fate::Due(Reason::Rollback), ..entry };
+        let as_rollback =
+            |entry| Entry { fate: Fate::Due(Reason::Rollback), may_lock_out: true, ..entry };
         let entries = Box::new(step.current().into_iter().map(as_rollback));
         if step.undo_all(entries, cx).await.error.is_none() {
             recorder.retract();

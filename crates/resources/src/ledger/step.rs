@@ -8,8 +8,8 @@ use async_trait::async_trait;
 
 use super::effects::Effects;
 use super::{
-    BlockingUndo, Claim, Effect, Entry, Fate, Job, Ledger, Needs, OtherChanges, Part, Reason,
-    UndoForecast, replacement,
+    BlockingUndo, Claim, Effect, Entry, Fate, Job, Ledger, Needs, OtherChanges, Part, UndoForecast,
+    replacement,
 };
 use crate::kind::{Context, InGraph, Outcome, Resource, Watch};
 use crate::kinds::account::access::ONE_AT_A_TIME;
@@ -202,7 +202,7 @@ impl Step {
         let locks_out = all.is_held;
         if locks_out {
             // The deploy may bring another way into the host, and the undo then goes ahead.
-            let confirmed = |entry| Entry { fate: Fate::Due(Reason::Confirmed), ..entry };
+            let confirmed = |entry| Entry { may_lock_out: true, ..entry };
             all = self.undo_all(Box::new(entries.into_iter().map(confirmed)), &cx).await;
         }
 
@@ -221,7 +221,7 @@ impl Step {
         // The dry run must still be right when the real one reaches its last entry.
         static TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
         let may_lock_out = |entry: &Entry| {
-            entry.fate == Fate::Due(Reason::Gone) && super::profile(entry).concerns_access
+            entry.is_due() && !entry.may_lock_out && super::profile(entry).concerns_access
         };
         if !self.has_entry(may_lock_out) {
             return self.undo_all(self.due(), cx).await;
@@ -323,7 +323,7 @@ impl Resource for Step {
         // A replacement or a failed run has not refreshed the services. The refreshes of an
         // earlier agent are owed already, or have begun.
         let had_changed = self.ledger.has_changed_any(&self.entries);
-        let is_gone = self.has_entry(|it| it.is_due() && it.fate != Fate::Due(Reason::Rollback));
+        let is_gone = self.has_entry(|it| it.is_due() && !it.is_rollback());
         if self.has_entry(Entry::is_due) {
             self.prepare_change(cx).await?;
         }

@@ -1,4 +1,4 @@
-//! Decides whether somebody has confirmed an undo, so that a host may run it.
+//! Brings the undos of a host to the gate, and holds those that lack their confirmation.
 //!
 //! A fingerprint from before the resource was last declared does not count, so that an old
 //! confirmation cannot delete new data.
@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use super::History;
+use crate::gate::{Risk, Trigger, needs_confirmation};
 use crate::kinds::pkg;
 use crate::ledger::{self, Entry, Fate, Hold, Owner, Reason};
 use quorate_base::spec::Fields;
@@ -48,7 +49,8 @@ fn has_notice(entry: &Entry, history: &History, fingerprint: &str) -> bool {
 
 pub(super) fn is_confirmed(entry: &Entry, history: &History) -> bool {
     let owner = &entry.owner;
-    has_notice(entry, history, &fingerprint_by_name(&owner.resource))
+    history.confirmed.contains(&owner.resource)
+        || has_notice(entry, history, &fingerprint_by_name(&owner.resource))
         || (owner.undocmd().is_some() && has_notice(entry, history, &fingerprint(&owner.fields())))
 }
 
@@ -57,42 +59,104 @@ pub(super) fn is_site_replaced(entry: &Entry, history: &History) -> bool {
     has_notice(entry, history, &fingerprint_by_name(&site_subject(&entry.owner.graph)))
 }
 
-/// Holds an undo that needs consent whatever a dry run finds, unless it has that consent.
-pub(super) fn hold(entry: &Entry, history: &History) -> Option<Hold> {
-    let deploy = entry.deploy.as_ref();
-    let needs_consent = if entry.owner.undocmd().is_some() {
-        // An automatic rollback takes back its own commands. Without deploys, the host asks itself.
-        history.notices.is_some() && (entry.inherited || !history.has_failed(deploy))
-    } else {
-        // The store may merely be down, and the host may be unable to get the package again.
-        entry.kind == pkg::KIND.name && entry.is_creation() && history.has_abandoned(deploy)
+/// Whether the gate stops an undo with this risk.
+fn is_stopped(entry: &Entry, risk: Risk, history: &History) -> bool {
+    let trigger = match history.trigger(entry.deploy.as_ref(), &entry.owner.resource) {
+        // The command has run before that deploy, so it cannot have cut the host off.
+        Trigger::LostStore { .. } if entry.inherited => Trigger::LostStore { is_suspect: false },
+        trigger => trigger,
     };
-    (needs_consent && !is_confirmed(entry, history)).then_some(Hold::Unconfirmed)
+    needs_confirmation(risk, trigger.into()) && !is_confirmed(entry, history)
 }
 
-/// Holds the new undos of the `surprising` resources, and those of the resources that they need:
-/// a service that runs on keeps its files. The end of an access never waits.
-pub(super) fn hold_surprises(entries: &mut [Entry], surprising: Vec<&str>) {
-    let is_new = |entry: &Entry| entry.fate == Fate::Due(Reason::Gone);
+/// Holds an undo whose risk is known without a dry run.
+pub(super) fn hold(entry: &Entry, history: &History) -> Option<Hold> {
+    let trigger = history.trigger(entry.deploy.as_ref(), &entry.owner.resource);
+    // A host without deploys may have a user to ask, so its dry run decides. The dry run of a
+    // package may need the network that the host has just lost.
+    let risk = if entry.owner.undocmd().is_some() && history.notices.is_some() {
+        Risk::RunsUndocmd
+    } else if entry.kind == pkg::KIND.name
+        && entry.is_creation()
+        && matches!(trigger, Trigger::LostStore { .. })
+    {
+        Risk::RemovesPackage
+    } else {
+        return None;
+    };
+    is_stopped(entry, risk, history).then_some(Hold::Unconfirmed)
+}
+
+/// Whether only a dry run can tell the risks of an undo that has just become due. `old` is the
+/// entry before that. A rollback must be quick, so it examines only what may give an access back.
+pub(super) fn needs_dry_run(entry: &Entry, old: &Entry, history: &History) -> bool {
+    let is_unknown = match entry.fate {
+        Fate::Due(Reason::Gone) => !old.is_waiting(),
+        Fate::Due(Reason::Rollback) => !old.in_rollback && ledger::profile(entry).concerns_access,
+        _ => false,
+    };
+    is_unknown && !is_confirmed(entry, history)
+}
+
+/// Holds the new undos that the gate stops, with the `risks` that a dry run has found for each
+/// resource. What they need is held with them.
+pub(super) fn hold_unconfirmed(
+    entries: &mut [Entry],
+    risks: &BTreeMap<String, Vec<Risk>>,
+    history: &History,
+) {
+    let mut stopped = BTreeSet::new();
+    for entry in entries.iter().filter(|entry| is_newly_due(entry)) {
+        let mut own = risks.get(&entry.owner.resource).into_iter().flatten();
+        if own.any(|risk| is_stopped(entry, *risk, history)) {
+            stopped.insert(entry.owner.resource.clone());
+        }
+    }
+
+    let needed = needed_by(entries, &stopped);
+    for entry in entries.iter_mut().filter(|entry| is_newly_due(entry)) {
+        let resource = &entry.owner.resource;
+        // The end of an access never waits for another undo.
+        let waits = || needed.contains(resource) && !ledger::profile(entry).concerns_access;
+        if stopped.contains(resource) || waits() {
+            entry.fate = Fate::Held(Hold::Unconfirmed);
+        }
+    }
+}
+
+fn is_newly_due(entry: &Entry) -> bool {
+    matches!(entry.fate, Fate::Due(Reason::Gone | Reason::Rollback))
+}
+
+/// The removed resources that these `resources` need: a service that runs on keeps its files. A
+/// rollback returns the older files all the same.
+fn needed_by(entries: &[Entry], resources: &BTreeSet<String>) -> BTreeSet<String> {
     let mut owners: BTreeMap<&str, &Owner> = BTreeMap::new();
-    for entry in entries.iter().filter(|entry| is_new(entry)) {
+    for entry in entries.iter().filter(|entry| entry.fate == Fate::Due(Reason::Gone)) {
         owners.insert(&entry.owner.resource, &entry.owner);
     }
 
     let mut needed = BTreeSet::new();
-    let mut open = surprising.clone();
+    let mut open = Vec::from_iter(resources.iter().map(String::as_str));
     while let Some(resource) = open.pop() {
         if let Some(owner) = owners.remove(resource) {
             needed.insert(resource.to_owned());
             open.extend(owner.after.iter().map(String::as_str));
         }
     }
+    needed
+}
 
-    for entry in entries.iter_mut().filter(|entry| is_new(entry)) {
-        let resource = entry.owner.resource.as_str();
-        if needed.contains(resource)
-            && (surprising.contains(&resource) || !ledger::profile(entry).concerns_access)
-        {
+/// Keeps a rollback from deleting a path that a held `undocmd` names, such as its script.
+pub(super) fn hold_paths_of_commands(entries: &mut [Entry]) {
+    let mut named = BTreeSet::new();
+    for entry in entries.iter().filter(|entry| entry.fate == Fate::Held(Hold::Unconfirmed)) {
+        named.extend(ledger::profile(entry).reads);
+    }
+
+    for entry in entries.iter_mut().filter(|entry| entry.fate == Fate::Due(Reason::Rollback)) {
+        let is_named = entry.claim.path().is_some_and(|path| named.contains(path));
+        if is_named && entry.is_creation() && !ledger::profile(entry).concerns_access {
             entry.fate = Fate::Held(Hold::Unconfirmed);
         }
     }

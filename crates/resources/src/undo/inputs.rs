@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::Deselections;
 use super::consent::{self, Notice};
+use crate::gate::Trigger;
 use crate::graph::Graph;
 use crate::ledger::{Basis, Deploy, Fate, Hold, Reason};
 use quorate_base::ident::ResourceId;
@@ -28,6 +29,8 @@ pub struct History {
     pub suspects: BTreeMap<Deploy, BTreeSet<String>>,
     /// What the deploys and rollbacks have shown. `None` with a local graph file.
     pub notices: Option<Vec<Notice>>,
+    /// The resources whose undos the user of `quorate apply` has seen, and has confirmed.
+    pub confirmed: BTreeSet<String>,
     /// Whether the host has started without its store. A newer deploy than the running one has then
     /// not passed its trial.
     pub is_fallback: bool,
@@ -37,16 +40,36 @@ pub struct History {
 
 impl History {
     pub(crate) fn is_rolled_back(&self, deploy: Option<&Deploy>) -> bool {
-        deploy.is_some_and(|it| self.rolled_back.contains(it)) || self.has_failed(deploy)
+        deploy.is_some_and(|it| self.rolled_back.contains(it) || self.failed.contains(it))
+            || self.has_abandoned(deploy)
     }
 
-    /// Whether a deploy was rolled back automatically.
-    pub(super) fn has_failed(&self, deploy: Option<&Deploy>) -> bool {
-        deploy.is_some_and(|it| self.failed.contains(it)) || self.has_abandoned(deploy)
+    /// What has caused a change of this resource, which takes back the work of `deploy`.
+    pub(crate) fn trigger(&self, deploy: Option<&Deploy>, resource: &str) -> Trigger {
+        match deploy {
+            Some(deploy) if self.has_abandoned(Some(deploy)) => {
+                let is_suspect = self.suspects.get(deploy).is_none_or(|all| all.contains(resource));
+                Trigger::LostStore { is_suspect }
+            }
+            Some(deploy) if self.failed.contains(deploy) => Trigger::FailedStep,
+            Some(deploy) if self.rolled_back.contains(deploy) => Trigger::Rollback,
+            _ => Trigger::Site,
+        }
+    }
+
+    /// Whether a rollback that has taken back `deploy` was confirmed for this resource.
+    pub(crate) fn has_confirmed_rollback(&self, deploy: &Deploy, resource: &str) -> bool {
+        let running = self.running.as_ref().map_or(0, |running| running.id);
+        let fingerprint = consent::fingerprint_by_name(resource);
+        self.notices.iter().flatten().any(|Notice { follows, confirmed }| {
+            *follows.start() > running
+                && *follows.end() >= deploy.id
+                && confirmed.contains(&fingerprint)
+        })
     }
 
     /// Whether the host has gone back from a deploy without the store.
-    pub(super) fn has_abandoned(&self, deploy: Option<&Deploy>) -> bool {
+    fn has_abandoned(&self, deploy: Option<&Deploy>) -> bool {
         let is_newer =
             |it: &Deploy| self.running.as_ref().is_some_and(|running| it.id > running.id);
         deploy.is_some_and(|it| self.abandoned.contains(it) || (self.is_fallback && is_newer(it)))
@@ -108,7 +131,7 @@ impl History {
         }
     }
 
-    pub(super) fn may_roll_back(&self, deploy: Option<&Deploy>) -> bool {
+    pub(crate) fn may_roll_back(&self, deploy: Option<&Deploy>) -> bool {
         let running = self.running.as_ref().map_or(0, |running| running.id);
         deploy.is_some_and(|deploy| running.saturating_sub(deploy.id) <= DEPLOYS_KEPT)
     }
@@ -179,9 +202,12 @@ impl Conditions {
         }
     }
 
-    /// The form in which the ledger remembers these conditions.
-    pub(super) fn basis(&self, last: Option<&Basis>) -> Basis {
+    /// The form in which the ledger remembers these conditions, for the site with the name `graph`.
+    pub(super) fn basis(&self, graph: &str, last: Option<&Basis>) -> Basis {
+        let is_local = self.supply == Supply::File;
         Basis {
+            graph: if is_local { graph.to_owned() } else { String::new() },
+            others: last.filter(|_| is_local).map(|last| last.others.clone()).unwrap_or_default(),
             site: self.site.to_string(),
             deploy: self.history.running.clone(),
             labels: self.labels.clone(),

@@ -2,7 +2,8 @@
 //!
 //! The [`Undoer`] makes every decision, from the `inputs`. For that, `coverage` finds the resource
 //! that still claims a part, and `owners` describes it for the ledger. `plan` gives each entry its
-//! fate, and `consent` holds a harmful undo that nobody has confirmed. `steps` turns the due
+//! fate, with `collected` for the entries of exports, and `sharing` for those of other sites.
+//! `consent` holds an undo that the gate stops. `steps` turns the due
 //! entries into resources, and `order` places them in the graph, with what `progress` knows about
 //! the runs so far. `revisions` has the changes to the ledger that follow from runs and from an
 //! operator. `plain` spares a plan the entries that no deploy has touched.
@@ -17,6 +18,7 @@ mod plain;
 mod plan;
 mod progress;
 mod revisions;
+mod sharing;
 mod steps;
 mod undoer;
 

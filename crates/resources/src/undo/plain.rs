@@ -59,7 +59,10 @@ impl PlainEntries {
 
 impl PlainSearch<'_> {
     pub(super) fn is_plain(&mut self, entry: &Entry, now: &Situation<'_>) -> bool {
-        if entry.fate != Fate::Managed || now.history.is_rolled_back(entry.deploy.as_ref()) {
+        if entry.fate != Fate::Managed
+            || !entry.sharers.is_empty()
+            || now.history.is_rolled_back(entry.deploy.as_ref())
+        {
             return false;
         }
 

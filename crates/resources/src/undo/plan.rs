@@ -9,7 +9,10 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use super::collected::is_collected;
 use super::coverage::{Cover, Coverage};
 use super::plain::PlainSearch;
-use super::{Certainty, Conditions, History, InSource, LIMIT, Owners, SiteQueries, consent};
+use super::sharing::{self, OtherSites};
+use super::{
+    Certainty, Conditions, History, InSource, LIMIT, Owners, SiteQueries, Supply, consent,
+};
 use crate::graph::{Origin, Vertex};
 use crate::kind::WAITS;
 use crate::kinds::file::privacy;
@@ -55,13 +58,16 @@ pub(super) fn plan(
     site: &dyn SiteQueries,
     plain: Option<PlainSearch<'_>>,
 ) -> Plan {
-    let basis = conditions.basis(last);
-    let before = last.unwrap_or(&basis);
+    let name = &owners.graph.name;
+    let newest = last;
+    let last = last.map(|last| sharing::basis_of(name, last));
+    let mut basis = conditions.basis(name, last);
+    let before = last.cloned().unwrap_or_else(|| basis.clone());
     let is_new_site = before.site != basis.site;
     let has_other_values = before.labels != basis.labels || before.facts != basis.facts;
     let mut deselected = Some(BTreeSet::new());
     if is_new_site && has_other_values {
-        deselected = site.deselected(before, &basis);
+        deselected = site.deselected(&before, &basis);
     }
     let site_explains_all = is_new_site && deselected.as_ref().is_some_and(BTreeSet::is_empty);
 
@@ -69,28 +75,39 @@ pub(super) fn plan(
         owners,
         history: &conditions.history,
         certainty: conditions.certainty(),
-        doubt: conditions.doubt(before, site_explains_all),
+        doubt: conditions.doubt(&before, site_explains_all),
         deselected: deselected.unwrap_or_default(),
         conditions,
         site,
     };
-    let mut plan = fates(entries, &now, plain);
+    let coverage = LazyCell::new(|| Coverage::of_graph(&owners.graph));
+    let mut other_sites = OtherSites::default();
+    if conditions.supply == Supply::File {
+        let is_claimed = |entry: &Entry| {
+            now.certainty == Certainty::Full && cover(entry, &coverage, &now, |_| true).is_some()
+        };
+        other_sites = OtherSites::beside(name, entries, is_claimed);
+    }
+    basis.others = other_sites.bases(newest);
+
+    let mut plan = fates(entries, &now, &coverage, &other_sites, plain);
     if last.is_none() || now.certainty == Certainty::Full {
         plan.revision.basis = Some(basis);
         return plan;
     }
 
     // An uncertain plan leaves entries open, and the next one must still see why they have left.
-    let mut kept = before.clone();
+    let mut kept =
+        Basis { graph: basis.graph.clone(), others: basis.others.clone(), ..before.clone() };
     if is_new_site {
         // Even the old site then counts as new, and explains what leaves with it.
         kept.site.clear();
     }
-    if has_other_values && only_adds_resources(before, &basis, site) {
+    if has_other_values && only_adds_resources(&before, &basis, site) {
         // If these values change back, their resources must leave in doubt too.
         (kept.labels, kept.facts) = (basis.labels.clone(), basis.facts.clone());
     }
-    plan.revision.basis = (kept != *before).then_some(kept);
+    plan.revision.basis = (Some(&kept) != newest).then_some(kept);
     plan
 }
 
@@ -100,8 +117,13 @@ fn only_adds_resources(last: &Basis, now: &Basis, site: &dyn SiteQueries) -> boo
         && site.deselected(now, last).is_some_and(|added| !added.is_empty())
 }
 
-fn fates(entries: &Entries, now: &Situation<'_>, mut plain: Option<PlainSearch<'_>>) -> Plan {
-    let coverage = LazyCell::new(|| Coverage::of_graph(&now.owners.graph));
+fn fates<'a>(
+    entries: &Entries,
+    now: &Situation<'_>,
+    coverage: &LazyCell<Coverage<'a>, impl FnOnce() -> Coverage<'a>>,
+    other_sites: &OtherSites,
+    mut plain: Option<PlainSearch<'_>>,
+) -> Plan {
     let recorded = LazyCell::new(|| {
         let own = entries.values().filter(|entry| entry.fate == Fate::Managed);
         own.map(|entry| entry.claim.object.as_str()).collect::<HashSet<_>>()
@@ -127,9 +149,15 @@ fn fates(entries: &Entries, now: &Situation<'_>, mut plain: Option<PlainSearch<'
             continue;
         }
 
-        let mut cover = cover(entry, &coverage, now, |path| recorded.contains(path));
-        if cover.take_if(|cover| clashes(entry, cover, &coverage, now)).is_some() {
+        let mut cover = cover(entry, coverage, now, |path| recorded.contains(path));
+        if cover.take_if(|cover| clashes(entry, cover, coverage, now)).is_some() {
             plan.clashing.insert(entry.n);
+        }
+        if cover.is_none()
+            && let Some(next) = other_sites.keep(entry)
+        {
+            plan.revision.changed.extend((next != *entry).then_some(next));
+            continue;
         }
         // The old rights return with the last resource that fills the file, or in a rollback.
         if cover.is_none()
@@ -146,8 +174,11 @@ fn fates(entries: &Entries, now: &Situation<'_>, mut plain: Option<PlainSearch<'
 
         let next = match cover {
             Some(cover) => claimed(entry, cover.id(), now, &mut handovers).map(|next| {
-                let released = entry.released || releases_content(entry, &cover, &coverage, now);
-                Entry { released, doubt: None, ..next }
+                let mut sharers = other_sites.owners_of(entry);
+                sharers.retain(|sharer| sharer.graph != next.owner.graph);
+                let released = entry.released
+                    || (sharers.is_empty() && releases_content(entry, &cover, coverage, now));
+                Entry { released, sharers, doubt: None, ..next }
             }),
             None if now.conditions.deselections.may_return(entry, now.owners) => continue,
             None => unclaimed(entry, now).map(|fate| plan.note_unclaimed(entry, fate, now)),
@@ -173,6 +204,7 @@ fn fates(entries: &Entries, now: &Situation<'_>, mut plain: Option<PlainSearch<'
     }
 
     plan.add_gone(gone, now);
+    consent::hold_paths_of_commands(&mut plan.revision.changed);
     plan
 }
 
@@ -232,7 +264,16 @@ impl Plan {
             self.held.push(entry.n);
         }
 
-        let mut next = Entry { fate, ..entry.clone() };
+        let mut next = match fate {
+            Fate::Managed | Fate::Left => entry.with_fate(fate),
+            _ => Entry { fate, ..entry.clone() },
+        };
+        next.in_rollback |= now.history.is_rolled_back(entry.deploy.as_ref())
+            && matches!(
+                fate,
+                Fate::Due(Reason::Rollback) | Fate::Held(Hold::Unconfirmed | Hold::NeverSucceeded)
+            )
+            && now.certainty != Certainty::None;
         if entry.owner.undocmd().is_none() {
             if now.history.is_rolled_back(entry.deploy.as_ref()) {
                 next.declared_by = None;
@@ -406,10 +447,10 @@ pub(super) fn claimed(
     let has_left =
         entry.fate == Fate::Left && !is_rolled_back && !is_taken_up_again(entry, history);
     if has_left || (is_over && !is_rolled_back) {
-        return may_roll_back.then(|| Entry { fate: Fate::Left, ..entry.clone() });
+        return may_roll_back.then(|| entry.with_fate(Fate::Left));
     }
     let deploy = if is_rolled_back { &history.running } else { &entry.deploy }.clone();
-    let mut next = Entry { fate: Fate::Managed, deploy, ..entry.clone() };
+    let mut next = Entry { deploy, ..entry.with_fate(Fate::Managed) };
     if entry.owner.undocmd().is_none() {
         next.declared_by = None;
     }
@@ -472,12 +513,27 @@ fn unclaimed(entry: &Entry, now: &Situation<'_>) -> Option<Fate> {
         // No deploy has caused these, so no rollback changes them.
         fate @ (Fate::Held(Hold::Label | Hold::Input | Hold::LostDeploy | Hold::NeverSucceeded)
         | Fate::Due(Reason::Confirmed)) => Some(fate),
+        Fate::Held(Hold::TooMany | Hold::Unconfirmed)
+            if now.history.confirmed.contains(&entry.owner.resource) =>
+        {
+            due(Reason::Confirmed)
+        }
+        // The gate has seen these in this rollback already.
+        fate @ Fate::Held(Hold::Lockout) if is_rolled_back && entry.in_rollback => Some(fate),
+        fate @ Fate::Held(Hold::Unconfirmed)
+            if is_rolled_back
+                && entry.in_rollback
+                && !consent::is_confirmed(entry, now.history) =>
+        {
+            Some(fate)
+        }
         _ if is_rolled_back => match doubt {
             Some(hold) if acts(entry) => Some(Fate::Held(hold)),
             _ if matches!(entry.fate, Fate::Due(_)) => due(Reason::Rollback),
-            _ => {
-                consent::hold(entry, now.history).map(Fate::Held).or_else(|| due(Reason::Rollback))
-            }
+            _ => due(Reason::Rollback).map(|fate| match fate {
+                Fate::Due(_) => consent::hold(entry, now.history).map_or(fate, Fate::Held),
+                held => held,
+            }),
         },
         Fate::Managed | Fate::Left if entry.fate == Fate::Left || !is_gone => {
             now.history.may_roll_back(deploy).then_some(Fate::Left)

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::steps::id_of;
 use super::{History, RunResults};
-use crate::ledger::{self, Deploy, Entries, Entry, Fate, Hold, Part, Reason, Revision};
+use crate::ledger::{self, Entries, Entry, Fate, Hold, Part, Reason, Revision};
 use quorate_base::ident::ResourceId;
 
 /// Clears away the entries of the steps that have run, and whose refreshes have too.
@@ -36,7 +36,7 @@ pub(super) fn finished(
     let mut revision = Revision::default();
     for entry in done {
         if history.is_some_and(|history| is_needed_by_rollback(entry, history)) {
-            revision.changed.push(Entry { fate: Fate::Left, ..entry.clone() });
+            revision.changed.push(entry.with_fate(Fate::Left));
         } else {
             revision.ended.push(entry.n);
         }
@@ -56,27 +56,14 @@ fn is_needed_by_rollback(entry: &Entry, history: &History) -> bool {
     outlasts_resource(entry) && history.may_roll_back(deploy) && has_left_by_deploy
 }
 
-/// Takes the new ways into the host out of their deploy, if a held one has gone for them. No
-/// rollback could bring that one back, so none may bypass the guard for them.
-pub(super) fn protected_ways(
-    entries: &Entries,
-    retried: &[u64],
-    deploy: Option<&Deploy>,
-) -> Vec<Entry> {
-    if deploy.is_none() || !retried.iter().filter_map(|n| entries.get(n)).any(Entry::is_done) {
-        return Vec::new();
-    }
-    let new =
-        entries.values().filter(|it| it.fate == Fate::Managed && it.deploy.as_ref() == deploy);
-    let ways = new.filter(|entry| entry.owner.gone && ledger::profile(entry).concerns_access);
-    // The rollback of a way that was there before closes nothing.
-    let ways = ways.filter(|entry| !outlasts_resource(entry));
-    ways.map(|entry| Entry { deploy: None, ..entry.clone() }).collect()
-}
-
-/// Gives the undos that the lockout guard has held another try.
+/// Gives the undos that are held as a lockout another try.
 pub(super) fn retry_lockouts(entries: &Entries) -> Revision {
-    make_due(entries.values().filter(|it| it.fate == Fate::Held(Hold::Lockout)), Reason::Gone)
+    let mut revision = Revision::default();
+    for entry in entries.values().filter(|entry| entry.fate == Fate::Held(Hold::Lockout)) {
+        let reason = if entry.in_rollback { Reason::Rollback } else { Reason::Gone };
+        revision.changed.push(Entry { fate: Fate::Due(reason), ..entry.clone() });
+    }
+    revision
 }
 
 /// Confirms those of the `shown` entries that are held, or whose steps are `blocked`.
@@ -90,10 +77,6 @@ pub(super) fn confirm(
         fate => matches!(fate, Fate::Held(_)),
     };
     let shown = shown.iter().filter_map(|n| entries.get(n));
-    make_due(shown.filter(needs_operator), Reason::Confirmed)
-}
-
-fn make_due<'e>(entries: impl Iterator<Item = &'e Entry>, reason: Reason) -> Revision {
-    let changed = entries.map(|entry| Entry { fate: Fate::Due(reason), ..entry.clone() }).collect();
+    let changed = shown.filter(needs_operator).map(Entry::confirmed).collect();
     Revision { changed, ..Revision::default() }
 }

@@ -23,9 +23,10 @@ use super::{
     Arrangement, Certainty, Conditions, History, Owners, Progress, RunResults, SiteQueries, Work,
     arrange, consent, failing, revisions,
 };
+use crate::gate::Risk;
 use crate::kind;
 use crate::ledger::{
-    Basis, Entries, Entry, Fate, Reason, Report, Revision, Settlement, UNDO, Verdict, View,
+    Basis, Entries, Entry, Fate, Report, Revision, Settlement, UNDO, Verdict, View,
 };
 use quorate_base::ident::ResourceId;
 
@@ -49,8 +50,8 @@ pub enum Event {
     Apply(Vec<u64>),
     /// An operator has seen the entries with these numbers, and wants their objects to stay.
     Forget(Vec<u64>),
-    /// The answer to [`Effect::Examine`]: the resources whose undos need consent, and lack it.
-    Examined(BTreeSet<String>),
+    /// The answer to [`Effect::Examine`]: the risks of each undo that no user has just confirmed.
+    Examined(BTreeMap<String, Vec<Risk>>),
     /// The answer to [`Effect::Save`]. The revision holds in memory even after an error.
     Saved(Result<(), String>),
     /// The agent ends. A step may have caused that by its refresh, which must not be repeated.
@@ -90,8 +91,8 @@ pub struct Undoer {
     progress: Progress,
     /// Whether each resource of the graph has succeeded, and so has made its entries.
     has_run_all: bool,
-    /// For the plan under way: the examined resources, and whether each undo would surprise.
-    examined: BTreeMap<String, bool>,
+    /// For the plan under way: the examined resources, each with the risks of its undo.
+    examined: BTreeMap<String, Vec<Risk>>,
     after_save: AfterSave,
     /// The generation of the ledger from which the running steps come. `None` without steps.
     arranged_at: Option<u64>,
@@ -104,8 +105,6 @@ pub struct Undoer {
     repeats_steps: bool,
     /// Whether a new graph may have given an administrator another key.
     may_lift_lockout: bool,
-    /// The entries that have got another try for that reason.
-    retried_lockouts: Vec<u64>,
     is_undecided: bool,
     held: usize,
     save_error: Option<String>,
@@ -140,9 +139,9 @@ impl Undoer {
                 vec![self.save_decision(revision)]
             }
             Event::Forget(shown) => self.forget(ledger.entries, &shown),
-            Event::Examined(surprising) => {
-                for (resource, is_surprising) in &mut self.examined {
-                    *is_surprising = surprising.contains(resource);
+            Event::Examined(mut found) => {
+                for (resource, risks) in &mut self.examined {
+                    *risks = found.remove(resource).unwrap_or_default();
                 }
                 self.plan(ledger, site)
             }
@@ -292,23 +291,20 @@ impl Undoer {
 
         let mut revision = std::mem::take(&mut plan.revision);
 
-        // Only a dry run can tell whether an undo that nobody has confirmed would do harm.
         let known = self.examined.len();
         for entry in &revision.changed {
-            if entry.fate == Fate::Due(Reason::Gone)
-                && !ledger.entries[&entry.n].is_waiting()
-                && !consent::is_confirmed(entry, &conditions.history)
-            {
-                self.examined.entry(entry.owner.resource.clone()).or_insert(true);
+            if consent::needs_dry_run(entry, &ledger.entries[&entry.n], &conditions.history) {
+                self.examined.entry(entry.owner.resource.clone()).or_default();
             }
         }
         if self.examined.len() > known {
-            revision.changed.retain(Entry::is_waiting);
+            // What an undo does can depend on the others, but a rollback does not wait for that.
+            let is_examined = |entry: &Entry| self.examined.contains_key(&entry.owner.resource);
+            revision.changed.retain(|it| it.is_waiting() && (!it.in_rollback || is_examined(it)));
             return vec![Effect::Examine(revision.changed)];
         }
-        let examined = std::mem::take(&mut self.examined);
-        let surprising = examined.iter().filter(|(_, is_surprising)| **is_surprising);
-        consent::hold_surprises(&mut revision.changed, surprising.map(|it| &**it.0).collect());
+        let risks = std::mem::take(&mut self.examined);
+        consent::hold_unconfirmed(&mut revision.changed, &risks, &conditions.history);
 
         let is_due_again = |new: &Entry| {
             new.is_due() && matches!(ledger.entries[&new.n].fate, Fate::Left | Fate::Held(_))
@@ -377,10 +373,7 @@ impl Undoer {
         let basis = self.note_failures(ledger.basis, &results);
         let mut revision = Revision::default();
         if self.has_steps() {
-            let deploy = self.history().and_then(|history| history.running.as_ref());
-            let ways = revisions::protected_ways(ledger.entries, &self.retried_lockouts, deploy);
             revision = revisions::finished(ledger.entries, &results, self.history());
-            revision.changed.extend(ways);
         }
         revision.basis = basis;
         self.progress.settle(&self.owners.graph, results.failed, results.blocked);
@@ -418,7 +411,6 @@ impl Undoer {
             return Vec::new();
         }
         let revision = revisions::retry_lockouts(entries);
-        self.retried_lockouts = revision.changed.iter().map(|entry| entry.n).collect();
         if revision.changed.is_empty() {
             return Vec::new();
         }
@@ -458,7 +450,7 @@ fn settlement_for(owners: &Owners, conditions: &Conditions) -> Settlement {
     (running, rolled_back, failed, abandoned, is_fallback).hash(&mut hasher);
     conditions.deselections.hash(&mut hasher);
     owners.hash_for_plan(&mut hasher);
-    Settlement { basis: conditions.basis(None), inputs: hasher.finish() }
+    Settlement { basis: conditions.basis(&owners.graph.name, None), inputs: hasher.finish() }
 }
 
 /// Those of the running resources that have entries, but no place in the next graph.

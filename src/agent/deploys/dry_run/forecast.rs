@@ -13,8 +13,9 @@ use quorate_base::spec::Fields;
 use quorate_base::task;
 use quorate_exchange::deploy::{self, Deploys, Directory, RunningDeploy};
 use quorate_exchange::questions::PlannedChange;
+use quorate_resources::gate::Risk;
 use quorate_resources::graph::{Graph, Vertex};
-use quorate_resources::ledger::{self, Deploy, Entry, Fate, Part, Passage, UndoForecast, UndoHarm};
+use quorate_resources::ledger::{self, Deploy, Entry, Fate, Part, Passage, UndoForecast};
 use quorate_resources::undo::History;
 
 const AS_BEFORE: &str = "its earlier password, shell or groups";
@@ -156,8 +157,8 @@ impl DryRun {
             }
 
             let forecast = all.of(entry.owner.resource.clone());
-            if !forecast.harms.contains(&UndoHarm::RestoresAccess) {
-                forecast.harms.push(UndoHarm::RestoresAccess);
+            if !forecast.harms.contains(&Risk::Reopens) {
+                forecast.harms.push(Risk::Reopens);
             }
             let path = &entry.claim.object;
             forecast.details.push(format!("{path} is no longer private, because it has no `mode`"));
@@ -201,7 +202,7 @@ impl DryRun {
 
     /// A resource that both deploys have is not undone. Its earlier fields give the access back.
     async fn note_returning_access(&self, graph: &Arc<Graph>, all: &mut Forecasts) {
-        let at_stake = |vertex: &Vertex| -> Option<UndoHarm> {
+        let at_stake = |vertex: &Vertex| -> Option<Risk> {
             let undo = ledger::of(vertex.id.kind()).filter(|_| self.has_other_fields(vertex))?;
             undo.may_restore(&vertex.id, &vertex.fields, Passage::Returns)
         };
@@ -213,7 +214,7 @@ impl DryRun {
             let forecast = all.of(vertex.id.to_string());
             if gives_access && !forecast.harms.contains(&harm) {
                 forecast.harms.push(harm);
-                if harm != UndoHarm::RestoresAccess {
+                if harm != Risk::Reopens {
                     forecast.details.push(AS_DECLARED.to_owned());
                 }
             }
@@ -227,7 +228,7 @@ impl DryRun {
                 && ledger::drops_once(&old.fields, &new.fields)
                 && self.would_change(graph, new).await
             {
-                all.of(new.id.to_string()).harms.push(UndoHarm::Overwrites);
+                all.of(new.id.to_string()).harms.push(Risk::Overwrites);
             }
         }
     }

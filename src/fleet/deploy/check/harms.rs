@@ -10,12 +10,13 @@ use super::{Checked, Switch};
 use crate::fleet::CommandError;
 use crate::fleet::known::{Known, read_directory};
 use quorate_base::ident::{HostName, ResourceId};
-use quorate_base::spec::{Fields, UndoWhen, Value};
+use quorate_base::spec::{Fields, UndoWhen};
 use quorate_base::store::Store;
-use quorate_exchange::deploy::harm::{Effect, HarmfulChange, Inventory, NewAccess, Occasion};
+use quorate_exchange::deploy::harm::{HarmfulChange, Inventory, NewAccess};
 use quorate_exchange::deploy::preview::{Difference, Preview, ResourceChange};
+use quorate_resources::gate::{Occasion, Risk, Trigger, needs_confirmation};
 use quorate_resources::kind::{Harm, Stake, str_field};
-use quorate_resources::ledger::{self, Passage, UndoHarm};
+use quorate_resources::ledger::{self, Passage};
 use quorate_resources::undo::consent::site_subject;
 
 /// The search for removed users and keys ends after this many expansions of earlier deploys.
@@ -52,9 +53,8 @@ fn pins(part: &Part) -> impl Iterator<Item = (&ResourceId, &Fields)> {
 /// The resources of a graph file that delete a path, or the unmanaged files below it.
 fn deleting(part: &Part) -> impl Iterator<Item = &ResourceId> {
     let resources = part.program.iter().flat_map(|program| &program.resources);
-    let files = resources.filter(|spec| spec.id.kind() == "file" && !spec.meta.noop);
-    let purges = |fields: &Fields| fields.get("purge") == Some(&Value::Bool(true));
-    files.filter(move |spec| ledger::removes(&spec.fields) || purges(&spec.fields)).map(|it| &it.id)
+    let deleting = resources.filter(|spec| ledger::deletes_files(&spec.id, &spec.fields));
+    deleting.filter(|spec| !spec.meta.noop).map(|spec| &spec.id)
 }
 
 impl Checked {
@@ -72,14 +72,15 @@ impl Checked {
     }
 
     pub(super) fn occasion(&self, host: &HostName) -> Occasion {
-        Occasion { is_rollback: self.harms.is_rollback, confirms: self.confirming.contains(host) }
+        let trigger = if self.harms.is_rollback { Trigger::Rollback } else { Trigger::Site };
+        Occasion { trigger, confirms: self.confirming.contains(host) }
     }
 
     /// `is_guess` says that the answer of the host decides.
     pub(super) fn add_harm(
         &mut self,
         host: &HostName,
-        effect: Effect,
+        effect: Risk,
         subject: String,
         is_guess: bool,
     ) {
@@ -131,15 +132,14 @@ impl Checked {
                 undo.and_then(|undo| undo.may_restore(&spec.id, &spec.fields, Passage::Leaves));
             match harm {
                 // [`Inventory::effects`] has the keys that return.
-                Some(UndoHarm::RestoresAccess)
-                    if Harm::of(spec.id.kind()).stake == Some(Stake::Key) => {}
+                Some(Risk::Reopens) if Harm::of(spec.id.kind()).stake == Some(Stake::Key) => {}
                 Some(harm) if is_rollback => {
                     self.questioned.insert(host.clone());
-                    self.add_harm(host, harm.into(), spec.id.to_string(), true);
+                    self.add_harm(host, harm, spec.id.to_string(), true);
                 }
                 // Most such files are new, and their removal ends an access. It must not wait for
                 // a question about a host that is offline.
-                Some(UndoHarm::RestoresSudoRule | UndoHarm::RestoresSshSetting) => {
+                Some(Risk::RestoresSudoRule | Risk::RestoresSshSetting) => {
                     self.questioned.insert(host.clone());
                     self.doubtful.entry(host.clone()).or_default().push(spec.id.clone());
                 }
@@ -184,7 +184,7 @@ impl Checked {
             };
             if is_site && ledger::drops_once(fields, &spec.fields) {
                 self.ask_without_undos(host);
-                self.add_harm(host, Effect::Overwrites, spec.id.to_string(), true);
+                self.add_harm(host, Risk::Overwrites, spec.id.to_string(), true);
             }
             let undo = ledger::of(spec.id.kind());
             if undo.is_some_and(|it| it.returning_by_edit(fields, &spec.fields, None).is_some()) {
@@ -195,12 +195,12 @@ impl Checked {
 
     /// Notes the deletions that a site declares anew, if it wants to be asked about them.
     pub(super) fn note_deletions(&mut self, host: &HostName, old: Option<&Part>, new: &Part) {
-        if !Effect::Deletes.needs_consent(self.occasion(host)) {
+        if !needs_confirmation(Risk::Deletes, self.occasion(host)) {
             return;
         }
         let earlier = BTreeSet::from_iter(old.into_iter().flat_map(deleting));
         for id in deleting(new).filter(|id| !earlier.contains(id)) {
-            self.add_harm(host, Effect::Deletes, id.to_string(), false);
+            self.add_harm(host, Risk::Deletes, id.to_string(), false);
         }
     }
 
@@ -212,7 +212,7 @@ impl Checked {
             new.is_none_or(|new| new.program.as_ref().is_some_and(|it| it.name != program.name));
         let is_empty = program.resources.is_empty() && program.collect.is_empty();
         if is_other && !is_empty && !self.harms.is_rollback {
-            self.add_harm(host, Effect::ReplacesSite, site_subject(&program.name), false);
+            self.add_harm(host, Risk::ReplacesSite, site_subject(&program.name), false);
         }
     }
 
@@ -226,7 +226,7 @@ impl Checked {
         let [Some(current), Some(earlier)] = deploys.map(|parts| parts?.site_of(host)) else {
             return;
         };
-        if !Effect::RestoresSecret.needs_consent(self.occasion(host)) {
+        if !self.harms.is_rollback {
             return;
         }
         let current = known.preview(host, |host| current.secrets_of(host));
@@ -234,7 +234,7 @@ impl Checked {
             let mut versions = current.iter().filter(|other| other.variable == secret.variable);
             if versions.any(|other| other.encrypted != secret.encrypted) {
                 let subject = format!("{} ({})", secret.variable, secret.path);
-                self.add_harm(host, Effect::RestoresSecret, subject, false);
+                self.add_harm(host, Risk::RestoresSecret, subject, false);
             }
         }
     }
@@ -308,7 +308,7 @@ impl Checked {
             for id in search.returning(is_rollback) {
                 // The host knows whether the user or the key has really gone.
                 let is_guess = self.judged_by_hosts.contains(&(host.clone(), id.clone()));
-                self.add_harm(&host, Effect::RestoresAccess, id.to_string(), is_guess);
+                self.add_harm(&host, Risk::RestoresAccess, id.to_string(), is_guess);
                 // The answer says whether the account has gone, or only one of its groups.
                 if !is_rollback && id.kind() == "user" {
                     self.ask_without_undos(&host);

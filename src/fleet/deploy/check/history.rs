@@ -6,7 +6,7 @@ use super::{Change, Checked, Switch};
 use crate::fleet::deploy::source::{self, Source};
 use crate::fleet::known::Known;
 use quorate_base::ident::{HostName, shown};
-use quorate_exchange::deploy::harm::Effect;
+use quorate_resources::gate::Risk;
 
 impl Checked {
     /// Notes each host that runs a commit which the checkout of the `new` deploy lacks.
@@ -47,7 +47,7 @@ impl Checked {
             for host in hosts {
                 self.add_harm(
                     host,
-                    Effect::RevertsCommit,
+                    Risk::RevertsCommit,
                     format!("commit {}", deployed.title()),
                     false,
                 );

@@ -9,9 +9,10 @@ use crate::fleet::known::Known;
 use quorate_base::ident::{HostName, ResourceId, shown};
 use quorate_base::spec::rule::mention;
 use quorate_exchange::deploy::consent;
-use quorate_exchange::deploy::harm::{Effect, HarmfulChange};
+use quorate_exchange::deploy::harm::HarmfulChange;
 use quorate_exchange::deploy::preview::{Difference, Preview, ResourceChange};
 use quorate_exchange::turns::restarts_after_removal;
+use quorate_resources::gate::{Risk, needs_confirmation};
 use quorate_resources::ledger::{self, Hold, Owner};
 use quorate_resources::undo;
 use quorate_template::matching::Globs;
@@ -73,7 +74,7 @@ impl Checked {
     pub(super) fn hold_unrecorded_harms(&mut self, host: &HostName) {
         let is_undo = |change: &HarmfulChange| {
             change.host == *host
-                && matches!(change.effect, Effect::StopsService | Effect::RemovesPackage)
+                && matches!(change.effect, Risk::StopsService | Risk::RemovesPackage)
         };
         for change in self.harms.changes.extract_if(.., is_undo) {
             let id = Owner::parse(&change.subject);
@@ -90,7 +91,7 @@ impl Checked {
         known: &Known,
     ) {
         for rule in preview.emptied_rules(host) {
-            self.add_harm(host, Effect::EmptiesRule, mention(&shown(&rule)), false);
+            self.add_harm(host, Risk::EmptiesRule, mention(&shown(&rule)), false);
         }
 
         let is_known = |name: &str| {
@@ -99,7 +100,7 @@ impl Checked {
         };
         for (rule, name) in preview.misspelt_rules(host, is_known) {
             let subject = format!("a part of the result of {}", mention(&shown(&rule)));
-            self.add_harm(host, Effect::UndoesByName, subject.clone(), false);
+            self.add_harm(host, Risk::UndoesByName, subject.clone(), false);
             self.harms.unmatched_names.insert(subject, name);
         }
     }
@@ -113,7 +114,7 @@ impl Checked {
         known: &Known,
     ) {
         for rule in preview.shrunk_rules(host) {
-            self.add_harm(host, Effect::ShrinksRule, mention(&shown(&rule)), false);
+            self.add_harm(host, Risk::ShrinksRule, mention(&shown(&rule)), false);
         }
         let changes = LazyCell::new(|| preview.changes(host).unwrap_or_default().changes);
         let is_refreshed = |resource: &str| {
@@ -122,7 +123,7 @@ impl Checked {
             })
         };
         for service in restarts_after_removal(&known.hosts, host, removed, is_refreshed) {
-            self.add_harm(host, Effect::RestartsService, service, false);
+            self.add_harm(host, Risk::RestartsService, service, false);
         }
     }
 
@@ -131,9 +132,9 @@ impl Checked {
         let lists = [self.undone.get(host), self.uncollected.get(host)];
         let all = Vec::from_iter(lists.into_iter().flatten().flatten().map(ToString::to_string));
         self.most_undone = self.most_undone.max(all.len());
-        if all.len() > undo::LIMIT && Effect::UndoesMany.needs_consent(self.occasion(host)) {
+        if all.len() > undo::LIMIT && needs_confirmation(Risk::UndoesMany, self.occasion(host)) {
             for resource in all {
-                self.add_harm(host, Effect::UndoesMany, resource, false);
+                self.add_harm(host, Risk::UndoesMany, resource, false);
             }
         }
     }

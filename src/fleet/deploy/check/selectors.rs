@@ -10,7 +10,7 @@ use crate::fleet::select::Nearest;
 use quorate_base::diag::Span;
 use quorate_base::ident::{HostName, ResourceId, counted, shown};
 use quorate_exchange::deploy::SITE_FILE;
-use quorate_exchange::deploy::harm::Effect;
+use quorate_resources::gate::Risk;
 use quorate_resources::undo::Coverage;
 use quorate_site::expand::mcl::Mode;
 use quorate_site::expand::{Memo, Source};
@@ -128,7 +128,7 @@ impl Checked {
         let hosts = Vec::from_iter(suspects.iter().map(|suspect| suspect.host.clone()));
         for (host, causes) in hosts.iter().zip(causes) {
             for (id, name) in causes {
-                self.add_harm(host, Effect::UndoesByName, id.to_string(), false);
+                self.add_harm(host, Risk::UndoesByName, id.to_string(), false);
                 self.harms.unmatched_names.insert(id.to_string(), name);
             }
         }

@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::*;
-use crate::deploy::harm::{Effect, HarmfulChange};
+use crate::deploy::harm::HarmfulChange;
 use crate::deploy::{Changes, DeployRecord, Deploys, RolledBack};
 use crate::exchange::acks::Ack;
 use crate::exchange::convergence::{ConvergenceRecord, DeployStatus, Pause};
 use crate::exchange::{Address, Content, Export};
 use crate::turns::{ServiceReport, TurnReport};
 use quorate_base::spec::HostSelector;
+use quorate_resources::gate::Risk;
 
 const WAIT: Duration = Duration::from_secs(20);
 
@@ -241,7 +242,7 @@ impl Model {
         self.checks += 1;
         if self.turns_harmful && self.checks > 1 {
             prediction.harms.changes.insert(HarmfulChange {
-                effect: Effect::StopsService,
+                effect: Risk::StopsService,
                 subject: "svc[web]".to_owned(),
                 host: prediction.hosts[0].clone(),
                 needs_consent: true,

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use super::database::{Database, User};
+use super::rules;
 use crate::graph::Vertex;
 use crate::kind::Context;
 use crate::kind::puppet::PUPPET;
@@ -16,6 +17,8 @@ pub(crate) static ONE_AT_A_TIME: tokio::sync::Mutex<()> = tokio::sync::Mutex::co
 
 pub(super) const SUDOERS: &str = "/etc/sudoers";
 pub(super) const MORE_SUDOERS: &str = "/etc/sudoers.d";
+/// The names of ssh servers.
+pub(super) const SERVERS: [&str; 3] = ["ssh", "sshd", "dropbear"];
 /// The groups of administrators on a host whose sudoers the agent cannot read.
 const USUAL_GROUPS: [&str; 3] = ["%sudo", "%wheel", "%admin"];
 
@@ -29,12 +32,33 @@ pub(crate) enum Loss<'a> {
         user: &'a str,
         group: &'a str,
     },
+    /// The user leaves all groups but these.
+    OtherGroups {
+        user: &'a str,
+        kept: &'a [String],
+    },
+    /// The files below a directory go, apart from some.
+    Below {
+        directory: &'a Path,
+        spared: &'a BTreeSet<PathBuf>,
+    },
     /// The file gets this content.
     Content(&'a Path, &'a [u8]),
     /// The program sudo.
     Sudo,
     /// The ssh server.
     Server,
+}
+
+/// The content that a file has after these losses, if they change it.
+pub(crate) fn content_after<'a>(path: &Path, losses: &[Loss<'a>]) -> Option<&'a [u8]> {
+    losses.iter().find_map(|loss| match *loss {
+        Loss::Content(changed, new) if changed == path => Some(new),
+        Loss::Below { directory, spared } => {
+            (path.starts_with(directory) && !spared.contains(path)).then_some(&[][..])
+        }
+        _ => None,
+    })
 }
 
 /// Whether the file holds keys or the rules of sudo.
@@ -61,59 +85,68 @@ pub(crate) fn may_open_a_way(vertex: &Vertex) -> bool {
 /// Whether the unit, with or without its suffix, is an ssh server.
 pub(crate) fn is_server(unit: &str) -> bool {
     let program = unit.split(['.', '@']).next().unwrap_or_default();
-    ["ssh", "sshd", "dropbear"].contains(&program)
+    SERVERS.contains(&program)
 }
 
-/// The ways to become root. One cannot stand in for another, because sshd may reject root, and it
-/// may reject passwords.
-#[derive(Default)]
-struct Ways {
-    root_has_key: bool,
-    administrator_has_key: bool,
-    anybody_has_key_or_password: bool,
+/// How root, or an administrator with sudo, can log in at best. sshd may reject passwords, so a
+/// password does not make up for the last key.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum WayIn {
+    None,
+    Password,
+    Key,
 }
 
-/// Whether a way that is open now would be closed. This blocks.
-pub(crate) fn closes_last_way(loss: Loss<'_>, cx: &Context) -> Result<bool, String> {
-    if matches!(loss, Loss::Content(path, _) if !depends_on(path)) {
+/// Whether these losses together lock the administrators out. This blocks.
+pub(crate) fn closes_last_way(losses: &[Loss<'_>], cx: &Context) -> Result<bool, String> {
+    if losses.iter().all(|loss| matches!(loss, Loss::Content(path, _) if !depends_on(path))) {
         return Ok(false);
     }
     let database = Database::read()?;
-    let also = if let Loss::Key(key) = loss { Some(key) } else { None };
-    let [now, later] = [None, Some(loss)].map(|loss| ways(&database, loss, also, cx));
-    Ok((now.root_has_key && !later.root_has_key)
-        || (now.administrator_has_key && !later.administrator_has_key)
-        || (now.anybody_has_key_or_password && !later.anybody_has_key_or_password))
+    // The file of a lost key counts besides the usual ones.
+    let also = losses.iter().find_map(|loss| match loss {
+        Loss::Key(key) => Some(*key),
+        _ => None,
+    });
+    let later = way_in(&database, losses, also, cx);
+    Ok(later != WayIn::Key && later < way_in(&database, &[], also, cx))
 }
 
-/// The ways after a loss. The file of the key `also` counts besides the usual ones.
-fn ways(
+/// The best way after these losses.
+fn way_in(
     database: &Database,
-    loss: Option<Loss<'_>>,
+    losses: &[Loss<'_>],
     also: Option<&KeyEntry>,
     cx: &Context,
-) -> Ways {
-    let mut ways = Ways::default();
-    let privileged = match loss {
-        Some(Loss::Server) => return ways,
-        Some(Loss::Sudo) => BTreeSet::new(),
-        _ => privileged(loss),
-    };
+) -> WayIn {
+    if losses.iter().any(|loss| matches!(loss, Loss::Server)) {
+        return WayIn::None;
+    }
+    let has_sudo = !losses.iter().any(|loss| matches!(loss, Loss::Sudo));
+    let privileged = if has_sudo { privileged(losses) } else { BTreeSet::new() };
+
+    let mut best = WayIn::None;
     for (name, user) in &database.users {
         let is_closed = database.closed.contains(name)
             || gives_no_login(&user.shell)
-            || matches!(loss, Some(Loss::Account(lost)) if lost == name);
-        if is_closed || (user.uid != 0 && !may_sudo((name, user), &privileged, database, loss)) {
+            || losses.iter().any(|loss| matches!(loss, Loss::Account(lost) if lost == name));
+        let is_administrator = match user.uid {
+            0 => rules::sshd_admits_root(),
+            _ => may_sudo((name, user), &privileged, database, losses),
+        };
+        if is_closed || !is_administrator {
             continue;
         }
-        let has_key = has_key(name, loss, also, cx);
+
+        if has_key(name, losses, also, cx) {
+            return WayIn::Key;
+        }
         let password = database.passwords.as_ref().and_then(|all| all.get(name));
-        ways.root_has_key |= has_key && user.uid == 0;
-        ways.administrator_has_key |= has_key && user.uid != 0;
-        ways.anybody_has_key_or_password |=
-            has_key || password.is_some_and(|hash| hash.starts_with('$'));
+        if password.is_some_and(|hash| hash.starts_with('$')) {
+            best = WayIn::Password;
+        }
     }
-    ways
+    best
 }
 
 pub(super) fn gives_no_login(shell: &str) -> bool {
@@ -130,7 +163,7 @@ pub(super) fn limits_login(shell: &str) -> bool {
 /// Whether the members of a group can become root, or read what only root should. This blocks.
 pub(super) fn is_powerful_group(group: &str) -> bool {
     ["root", "sudo", "wheel", "admin", "adm", "disk", "docker", "lxd", "shadow"].contains(&group)
-        || privileged(None).contains(&format!("%{group}"))
+        || privileged(&[]).contains(&format!("%{group}"))
 }
 
 /// Whether a user can log in, or has rights that only wait for a login. This blocks.
@@ -140,8 +173,8 @@ pub(super) fn has_access(name: &str, database: &Database, cx: &Context) -> bool 
     !database.closed.contains(name)
         && !gives_no_login(&user.shell)
         && (password.is_some_and(|hash| !is_locked(hash))
-            || has_key(name, None, None, cx)
-            || may_sudo((name, user), &privileged(None), database, None))
+            || has_key(name, &[], None, cx)
+            || may_sudo((name, user), &privileged(&[]), database, &[]))
 }
 
 /// Whether no password matches this hash.
@@ -153,21 +186,24 @@ fn may_sudo(
     (name, user): (&str, &User),
     privileged: &BTreeSet<String>,
     database: &Database,
-    loss: Option<Loss<'_>>,
+    losses: &[Loss<'_>],
 ) -> bool {
     let is_member = |group: &str| {
         let Some(found) = database.groups.get(group) else { return false };
-        let leaves = match loss {
-            Some(Loss::Membership { user, group: left }) => (user, left) == (name, group),
+        let leaves = losses.iter().any(|loss| match *loss {
+            Loss::Membership { user, group: left } => (user, left) == (name, group),
+            Loss::OtherGroups { user, kept } => {
+                user == name && !kept.iter().any(|own| own == group)
+            }
             _ => false,
-        };
+        });
         found.gid == user.gid || (found.members.contains(name) && !leaves)
     };
     privileged.iter().any(|word| word.strip_prefix('%').map_or(word == name, is_member))
 }
 
-/// The users and the `%groups` that may use sudo after a loss.
-fn privileged(loss: Option<Loss<'_>>) -> BTreeSet<String> {
+/// The users and the `%groups` that may use sudo after these losses.
+fn privileged(losses: &[Loss<'_>]) -> BTreeSet<String> {
     let more = Path::new(MORE_SUDOERS).read_dir().into_iter().flatten().flatten();
     // sudo skips such names.
     let more = more.filter(|entry| {
@@ -176,9 +212,9 @@ fn privileged(loss: Option<Loss<'_>>) -> BTreeSet<String> {
     });
     let mut text = String::new();
     for file in more.map(|entry| entry.path()).chain([PathBuf::from(SUDOERS)]) {
-        match loss {
-            Some(Loss::Content(path, new)) if path == file => text += &String::from_utf8_lossy(new),
-            _ => text += &String::from_utf8_lossy(&small_file::read(&file)),
+        match content_after(&file, losses) {
+            Some(new) => text += &String::from_utf8_lossy(new),
+            None => text += &String::from_utf8_lossy(&small_file::read(&file)),
         }
         text.push('\n');
     }

@@ -5,6 +5,7 @@
 
 pub(crate) mod access;
 mod database;
+pub(crate) mod declared;
 pub(super) mod group;
 pub(crate) mod rules;
 #[cfg(test)]

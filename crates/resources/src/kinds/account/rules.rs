@@ -5,14 +5,45 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use super::access::{MORE_SUDOERS, SUDOERS};
+use crate::gate::Risk;
 use crate::kinds::lines;
-use crate::ledger::{Effect, Job, UndoHarm, Verb};
+use crate::ledger::{Effect, Job, Verb};
+use crate::machine::small_file;
 
 const SSHD_CONFIG: &str = "/etc/ssh/sshd_config";
 const MORE_SSHD_CONFIG: &str = "/etc/ssh/sshd_config.d";
 
 pub(crate) fn configures_sshd(path: &Path) -> bool {
     path == Path::new(SSHD_CONFIG) || path.parent() == Some(Path::new(MORE_SSHD_CONFIG))
+}
+
+/// Whether the settings of sshd let root log in with a key. This blocks.
+pub(super) fn sshd_admits_root() -> bool {
+    let more = Path::new(MORE_SSHD_CONFIG).read_dir().into_iter().flatten().flatten();
+    let mut files = Vec::from_iter(more.map(|entry| entry.path()));
+    files.retain(|file| file.extension().is_some_and(|extension| extension == "conf"));
+    files.sort();
+    // The usual main file includes the others first, and the first value of a keyword wins.
+    files.push(SSHD_CONFIG.into());
+
+    let mut texts = files.iter().map(|file| small_file::read(file));
+    texts.find_map(|text| permits_root(&String::from_utf8_lossy(&text))).unwrap_or(true)
+}
+
+/// What one file of sshd says about root, before its first `Match`.
+fn permits_root(config: &str) -> Option<bool> {
+    for line in config.lines() {
+        match ssh_keyword(line).as_deref() {
+            Some("match") => return None,
+            Some("permitrootlogin") => {
+                let mut words = line.split([' ', '\t', '=', '"']).filter(|word| !word.is_empty());
+                let value = words.nth(1)?.to_lowercase();
+                return Some(value != "no" && value != "forced-commands-only");
+            }
+            _ => {}
+        }
+    }
+    None
 }
 
 fn has_sudo_rules(path: &Path) -> bool {
@@ -25,18 +56,18 @@ fn has_keys(path: &Path) -> bool {
 }
 
 /// The harm that an older content of this file can do.
-pub(crate) fn harm_at(path: &Path) -> Option<UndoHarm> {
+pub(crate) fn harm_at(path: &Path) -> Option<Risk> {
     if has_sudo_rules(path) {
-        Some(UndoHarm::RestoresSudoRule)
+        Some(Risk::RestoresSudoRule)
     } else if configures_sshd(path) {
-        Some(UndoHarm::RestoresSshSetting)
+        Some(Risk::RestoresSshSetting)
     } else {
-        has_keys(path).then_some(UndoHarm::RestoresAccess)
+        has_keys(path).then_some(Risk::Reopens)
     }
 }
 
 /// The same for the files of a directory.
-pub(crate) fn harm_in(directory: &Path) -> Option<UndoHarm> {
+pub(crate) fn harm_in(directory: &Path) -> Option<Risk> {
     ["sshd_config", "any"].into_iter().find_map(|name| harm_at(&directory.join(name)))
 }
 
@@ -62,23 +93,23 @@ pub(crate) fn ssh_keyword(line: &str) -> Option<String> {
 
 /// The harm of changing a file from `now` to its older content. The site goes on setting
 /// `ssh_keywords`, so their old values do not come into force.
-fn harm_of_change(
+pub(super) fn harm_of_change(
     path: &Path,
     now: &[u8],
     older: &[u8],
     ssh_keywords: &BTreeSet<String>,
-) -> Option<UndoHarm> {
+) -> Option<Risk> {
     let harm = harm_at(path)?;
     let now = rules(now);
     let older = rules(older);
     let has_returning = older.difference(&now).next().is_some();
     let is_harmful = match harm {
         // Without its line, a setting has its older value too.
-        UndoHarm::RestoresSshSetting => {
+        Risk::RestoresSshSetting => {
             let mut keywords = now.symmetric_difference(&older).filter_map(|it| ssh_keyword(it));
             keywords.any(|keyword| !ssh_keywords.contains(&keyword))
         }
-        UndoHarm::RestoresSudoRule => {
+        Risk::RestoresSudoRule => {
             let restricts = |rule: &String| rule.starts_with("Defaults") != rule.contains('!');
             has_returning || now.difference(&older).any(restricts)
         }
@@ -128,9 +159,9 @@ pub(crate) fn review(
     job: &Job,
 ) -> (Vec<u8>, Effect) {
     let harm = harm_of_change(path, now, &older, &job.needs.ssh_keywords);
-    if harm != Some(UndoHarm::RestoresAccess) || job.is_rollback() {
+    if harm != Some(Risk::Reopens) || job.is_rollback() {
         let details = match harm {
-            None | Some(UndoHarm::RestoresAccess) => Vec::new(),
+            None | Some(Risk::Reopens) => Vec::new(),
             Some(_) if job.entry.owner.secret => vec!["its old lines".to_owned()],
             Some(_) => changed_rules(now, &older),
         };
@@ -149,8 +180,8 @@ pub(crate) fn review(
 /// The effect of leaving `text` in a file, because it was there before the agent.
 pub(crate) fn effect_of_staying(path: &Path, text: &[u8], job: &Job) -> Effect {
     let what = match harm_at(path) {
-        Some(UndoHarm::RestoresSudoRule) => "sudo rule",
-        Some(UndoHarm::RestoresAccess) => "key",
+        Some(Risk::RestoresSudoRule) => "sudo rule",
+        Some(Risk::Reopens) => "key",
         _ => return Effect::Nothing,
     };
     if job.is_rollback() || rules(text).iter().all(|rule| rule.starts_with("Defaults")) {
@@ -164,6 +195,18 @@ pub(crate) fn effect_of_staying(path: &Path, text: &[u8], job: &Job) -> Effect {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn first_value_outside_a_match_decides_about_root() {
+        for (config, expected) in [
+            ("#PermitRootLogin no\n", None),
+            ("permitrootlogin=No\nPermitRootLogin yes\n", Some(false)),
+            ("  PermitRootLogin\tprohibit-password\r\n", Some(true)),
+            ("Match Address 10.0.0.0/8\n  PermitRootLogin no\n", None),
+        ] {
+            assert_eq!(permits_root(config), expected, "{config}");
+        }
+    }
 
     #[test]
     fn only_a_returning_rule_or_setting_is_harmful() {

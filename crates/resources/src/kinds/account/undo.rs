@@ -10,10 +10,9 @@ use super::access::{Loss, gives_no_login, has_access, is_locked, is_powerful_gro
 use super::database::Database;
 use super::user::{Membership, Primary, Wanted};
 use super::{Plan, Step, TURN, run_all};
+use crate::gate::Risk;
 use crate::kind::{Context, needs_root};
-use crate::ledger::{
-    self, Claim, Effect, Entry, Fate, Job, PUT_BACK, Part, Passage, Profile, Reason, Undo, UndoHarm,
-};
+use crate::ledger::{self, Claim, Effect, Entry, Job, PUT_BACK, Part, Passage, Profile, Undo};
 use quorate_base::ident::{ResourceId, listed};
 use quorate_base::spec::Fields;
 
@@ -62,7 +61,7 @@ fn old_value(part: &Part, mut now: Json, entry_of: impl Fn(&str) -> Option<Entry
         groups.retain(|group| !group.as_str().is_some_and(is_given));
     } else if let Some(group) = field.strip_prefix(MEMBER)
         && let Some(others) = entry_of(OTHERS)
-        && others.fate == Fate::Due(Reason::Rollback)
+        && others.is_rollback()
         && others.before.as_array().is_some_and(|groups| groups.contains(&json!(group)))
     {
         return json!(true);
@@ -206,13 +205,13 @@ impl Undo for Users {
         }
     }
 
-    fn may_restore(&self, id: &ResourceId, fields: &Fields, passage: Passage) -> Option<UndoHarm> {
+    fn may_restore(&self, id: &ResourceId, fields: &Fields, passage: Passage) -> Option<Risk> {
         let user = Wanted::read(id, fields).ok().filter(|user| user.present)?;
         let restricts = user.password.is_some()
             || user.shell.as_deref().is_some_and(limits_login)
             || user.membership == Membership::Inclusive;
         let is_at_stake = passage == Passage::Returns || (restricts && !user.system);
-        is_at_stake.then_some(UndoHarm::RestoresAccess)
+        is_at_stake.then_some(Risk::Reopens)
     }
 
     fn is_for_people(&self, id: &ResourceId, fields: &Fields) -> bool {
@@ -288,7 +287,7 @@ impl Undo for Users {
                     if !job.is_rollback() {
                         return Ok(Effect::Withheld(what));
                     }
-                    harm = Some(UndoHarm::RestoresAccess);
+                    harm = Some(Risk::Reopens);
                 }
                 let loss = match field.strip_prefix(MEMBER) {
                     Some(group) => Some(Loss::Membership { user: name, group }),
@@ -328,6 +327,7 @@ impl Undo for Users {
 mod tests {
     use super::*;
     use crate::ledger::Owner;
+    use crate::ledger::{Fate, Reason};
 
     /// The old value of a field, beside one entry for another field.
     fn beside(field: &str, now: Json, other: &str, before: Json, fate: Fate) -> Json {

@@ -16,7 +16,7 @@ pub use entry::KeyEntry;
 use key::KeyLine;
 use location::KeyFile;
 use nix::unistd::{Uid, User};
-pub(super) use undo::has_key;
+pub(super) use undo::{closed_key, has_key};
 
 use super::edit;
 use crate::kind::fields::{Reader, text};

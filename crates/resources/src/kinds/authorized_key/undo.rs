@@ -10,13 +10,13 @@ use serde::{Deserialize, Serialize};
 use super::key::{self, KeyLine};
 use super::location::KeyFile;
 use super::{KIND, KeyEntry, Wanted, look_up, read_line};
+use crate::gate::Risk;
 use crate::kind::fields::{Reader, text};
 use crate::kind::{Context, Name};
-use crate::kinds::account::access::{Loss, closes_last_way};
+use crate::kinds::account::access::{Loss, closes_last_way, content_after};
 use crate::kinds::{edit, lines};
 use crate::ledger::{
     self, Claim, Effect, Entry, Fate, Hold, Job, PUT_BACK, Part, Passage, Profile, REMOVE, Undo,
-    UndoHarm,
 };
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
@@ -27,19 +27,45 @@ struct Before {
     line: Option<String>,
 }
 
-/// The fingerprint and the line of each key in the files of `entry`, after a loss.
-fn keys(entry: &KeyEntry, user: &User, loss: Option<Loss<'_>>) -> Vec<(String, String)> {
-    let mut found = Vec::new();
-    for path in entry.files(Some(user)) {
-        let bytes = match loss {
-            Some(Loss::Content(changed, new)) if changed == path => new.to_vec(),
-            _ => edit::content(&KeyFile { at: (&path).into(), user, mkdir: false }),
+/// Whether one of the files of `place` has a key after these losses. A key with a fixed command
+/// gives no shell.
+fn has_key_at(place: &KeyEntry, user: &User, losses: &[Loss<'_>]) -> bool {
+    place.files(Some(user)).iter().any(|path| {
+        let is_lost = |key: &str| {
+            losses.iter().any(|loss| {
+                matches!(loss, Loss::Key(lost) if lost.user == user.name
+                    && lost.files(Some(user)).contains(path)
+                    && lost.fingerprint == key::fingerprint(key))
+            })
+        };
+        let bytes = match content_after(path, losses) {
+            Some(new) => new.to_vec(),
+            None => edit::content(&KeyFile { at: path.into(), user, mkdir: false }),
         };
         let text = String::from_utf8_lossy(&bytes);
-        let keys = text.lines().filter_map(KeyLine::parse);
-        found.extend(keys.map(|it| (key::fingerprint(it.key), it.text())));
-    }
-    found
+        let mut lines = text.lines().filter_map(KeyLine::parse);
+        lines.any(|line| !has_fixed_command(&line) && !is_lost(line.key))
+    })
+}
+
+fn has_fixed_command(line: &KeyLine<'_>) -> bool {
+    line.options.contains("command=\"")
+}
+
+/// The key of a resource with these fields, if it gives no shell after the run.
+pub(crate) fn closed_key(fields: &Fields) -> Option<KeyEntry> {
+    let (entry, line) = entry_of(fields)?;
+    let is_restricted = KeyLine::parse(&line).is_some_and(|line| has_fixed_command(&line));
+    (ledger::removes(fields) || is_restricted).then_some(entry)
+}
+
+/// The key of a resource with these fields, and its line.
+fn entry_of(fields: &Fields) -> Option<(KeyEntry, String)> {
+    let mut reader = Reader::new(fields);
+    let (key, line) = read_line(&mut reader)?;
+    let user = text(fields, "user")?.to_owned();
+    let file = reader.absolute("file");
+    Some((KeyEntry { user, file, fingerprint: key::fingerprint(&key) }, line))
 }
 
 /// The present line of a key. The `wanted` line speeds up the search. A `draft` stands for the
@@ -65,11 +91,11 @@ fn line_of(
     None
 }
 
-/// Whether a user has a key after a loss. A key with a fixed command gives no shell. The file of
-/// `also` counts besides the usual and the declared ones.
+/// Whether a user has a key after these losses. The file of `also` counts besides the usual and the
+/// declared ones.
 pub(crate) fn has_key(
     name: &str,
-    loss: Option<Loss<'_>>,
+    losses: &[Loss<'_>],
     also: Option<&KeyEntry>,
     cx: &Context,
 ) -> bool {
@@ -81,14 +107,7 @@ pub(crate) fn has_key(
         Name::Key(entry) if entry.user == name && entry.file.is_some() => Some(*entry),
         _ => None,
     }));
-    places.iter().any(|place| {
-        let is_lost = |key: &str| {
-            matches!(loss, Some(Loss::Key(lost))
-                if lost.user == name && lost.file == place.file && lost.fingerprint == key)
-        };
-        let mut all = keys(place, &user, loss).into_iter();
-        all.any(|(key, line)| !is_lost(&key) && !line.contains("command=\""))
-    })
+    places.iter().any(|place| has_key_at(place, &user, losses))
 }
 
 /// Whether the ledger decides about an earlier key of a resource: its undo is due, or the guard
@@ -97,7 +116,7 @@ pub(super) fn is_left_to_the_ledger(key: &KeyEntry, cx: &Context) -> Result<bool
     let claim = claim(&key.user, key.file.as_deref(), &key.fingerprint);
     match cx.recorder.as_ref().and_then(|recorder| recorder.entry(&claim)) {
         Some(Entry { fate: Fate::Due(_) | Fate::Held(Hold::Lockout), .. }) => Ok(true),
-        Some(entry) if entry.owner.gone => closes_last_way(Loss::Key(key), cx),
+        Some(entry) if entry.owner.gone => closes_last_way(&[Loss::Key(key)], cx),
         _ => Ok(false),
     }
 }
@@ -147,9 +166,19 @@ impl Undo for Keys {
         !entry.adopted && entry.before::<Before>().is_ok_and(|before| before.line.is_some())
     }
 
-    fn may_restore(&self, _: &ResourceId, fields: &Fields, passage: Passage) -> Option<UndoHarm> {
+    fn may_restore(&self, _: &ResourceId, fields: &Fields, passage: Passage) -> Option<Risk> {
         let gives_key = ledger::removes(fields) == (passage == Passage::Leaves);
-        gives_key.then_some(UndoHarm::RestoresAccess)
+        gives_key.then_some(Risk::Reopens)
+    }
+
+    fn lets_in(&self, _: &ResourceId, fields: &Fields) -> bool {
+        let Some((entry, wanted)) = entry_of(fields) else { return true };
+        let Ok(Some(user)) = look_up(&entry.user) else { return true };
+        let Some(present) = line_of(&entry, &user, Some(&wanted), None) else { return true };
+
+        // Other options may allow more, unless the key has none now.
+        let options = |line: &str| KeyLine::parse(line).map(|line| line.options.to_owned());
+        options(&present).is_some_and(|now| !now.is_empty() && Some(now) != options(&wanted))
     }
 
     fn returning_by_edit(
@@ -189,7 +218,7 @@ fn undo(job: &Job) -> Result<Effect, String> {
     let Some(file) = files.first().filter(|file| !stays(file)) else { return Ok(Effect::Nothing) };
     if let (true, Some(user), Some(_)) = (job.is_rollback(), &user, &line) {
         let outcome = Wanted { entry: key, line, mkdir: true }.converge_for(user, cx)?;
-        return Ok(job.effect(outcome, PUT_BACK)?.with_harm(Some(UndoHarm::RestoresAccess)));
+        return Ok(job.effect(outcome, PUT_BACK)?.with_harm(Some(Risk::Reopens)));
     }
     let now = user.as_ref().and_then(|user| line_of(&key, user, None, None));
     if now.is_some() && job.locks_out(Loss::Key(&key))? {

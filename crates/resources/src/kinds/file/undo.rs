@@ -19,6 +19,7 @@ use super::plan::{Attributes, Ids, Rights};
 use super::privacy;
 use super::snapshot::{DIRECTORY, MISSING, Snapshot, digest_of};
 use super::tree_rights::undo::{self as tree, Attribute};
+use crate::gate::Risk;
 use crate::kind::fields::{flag, text};
 use crate::kind::{ARCHIVE, Recorder, VALIDATE};
 use crate::kinds::account::{access, rules};
@@ -26,7 +27,7 @@ use crate::kinds::pkg::keys::is_source_list;
 use crate::kinds::pkg::repository;
 use crate::ledger::{
     self, Claim, DELETE, Effect, Entry, Fate, Job, Ledger, Newcomer, Notes, PUT_BACK, Part,
-    Passage, Patience, Profile, Room, Undo, UndoHarm, digest,
+    Passage, Patience, Profile, Room, Undo, digest,
 };
 use crate::machine::atomic_write::{explain, reason};
 use crate::machine::directory::{OpenDirectory, missing};
@@ -299,7 +300,7 @@ impl Undo for Files {
         privacy::loses_private_mode(entry)
     }
 
-    fn may_restore(&self, id: &ResourceId, fields: &Fields, _: Passage) -> Option<UndoHarm> {
+    fn may_restore(&self, id: &ResourceId, fields: &Fields, _: Passage) -> Option<Risk> {
         ledger::may_restore_rules(&self.claims(id, fields))
     }
 
@@ -320,12 +321,29 @@ fn undo_part(job: &Job) -> Result<Effect, String> {
         Part::Field(_) => tree::put_back,
         _ => undo_attribute,
     };
+    if let Some(effect) = spare_only_copy(path, job) {
+        return Ok(effect);
+    }
     path_lock::alone(path, || undo(path, job)).or_else(|error| match error.kind() {
         _ if missing(&error) => Ok(Effect::kept("its directory is gone")),
         io::ErrorKind::DirectoryNotEmpty => Ok(Effect::kept("not empty")),
         io::ErrorKind::ResourceBusy => Ok(Effect::kept("it is a mount point")),
         _ => Err(explain(path, &error)),
     })
+}
+
+/// Keeps a file with `once`. No site can write its content again, such as a generated key.
+fn spare_only_copy(path: &Path, job: &Job) -> Option<Effect> {
+    let entry = &job.entry;
+    let loses_content = entry.is_creation() || entry.claim.aspect == Part::Content;
+    let is_there = path.symlink_metadata().is_ok_and(|found| !found.is_dir());
+    if !entry.owner.has_once() || !loses_content || !is_there {
+        return None;
+    }
+    let why = "it has `once`, so this may be the only copy; to delete it, write `state: absent`";
+    // The operator must see an access that does not end with its resource.
+    let effect = if access::depends_on(path) { Effect::StillOpen } else { Effect::Kept };
+    Some(effect(why.to_owned()))
 }
 
 fn stage(path: &Path, new: Option<&str>, job: &Job) -> io::Result<()> {
@@ -445,7 +463,7 @@ fn undo_content(path: &Path, job: &Job) -> io::Result<Effect> {
             }
             _ => "its old content".to_owned(),
         };
-        effect = effect.with_harm(Some(UndoHarm::RestoresRelease)).with_details(vec![detail]);
+        effect = effect.with_harm(Some(Risk::RestoresRelease)).with_details(vec![detail]);
     }
     match (&effect, &mut before) {
         (Effect::Withheld(_), _) => return Ok(effect),
@@ -526,5 +544,5 @@ fn undo_attribute(path: &Path, job: &Job) -> io::Result<Effect> {
     let reopens = job.is_rollback()
         && privacy::opens(part, now, before, || privacy::is_private(found.mode))
         && job.cx.managed.paths().contains(path);
-    Ok(Effect::Undone(PUT_BACK).with_harm(reopens.then_some(UndoHarm::RestoresAccess)))
+    Ok(Effect::Undone(PUT_BACK).with_harm(reopens.then_some(Risk::Exposes)))
 }

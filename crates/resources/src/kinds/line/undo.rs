@@ -7,6 +7,7 @@ use async_trait::async_trait;
 
 use super::plan::{Search, Wanted};
 use super::spans::{self, Original};
+use crate::gate::Risk;
 use crate::kind::VALIDATE;
 use crate::kind::fields::Reader;
 use crate::kinds::account::rules;
@@ -15,7 +16,7 @@ use crate::kinds::lines::{self, Removed};
 use crate::kinds::setting::split_mark;
 use crate::ledger::{
     Claim, Effect, Entry, Job, Notes, PUT_BACK, Part, Passage, Profile, REMOVE, Reverted, TextUndo,
-    Undo, UndoHarm, digest, may_restore_rules, profile_of_edit,
+    Undo, digest, may_restore_rules, profile_of_edit,
 };
 use crate::machine::line_end;
 use quorate_base::ident::ResourceId;
@@ -111,7 +112,7 @@ impl Undo for Lines {
         profile_of_edit(entry)
     }
 
-    fn may_restore(&self, id: &ResourceId, fields: &Fields, _: Passage) -> Option<UndoHarm> {
+    fn may_restore(&self, id: &ResourceId, fields: &Fields, _: Passage) -> Option<Risk> {
         may_restore_rules(&self.claims(id, fields))
     }
 

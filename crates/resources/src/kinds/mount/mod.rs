@@ -22,7 +22,7 @@ use super::file::clean;
 use crate::kind::fields::{Reader, with_state_absent};
 use crate::kind::{
     Aspect, Conduct, Context, FieldDef, FieldError, Harm, Hints, Kind, KindPaths, Notation,
-    Outcome, Pace, Power, Relations, Resource, Source, Watch,
+    Outcome, Pace, Power, Relations, Resource, Source, Stake, Watch,
 };
 use crate::machine::kernel_file::Changes;
 use quorate_base::ident::ResourceId;
@@ -55,6 +55,7 @@ const CONDUCT: Conduct = Conduct {
     power: Power::Powerful,
     retries: |_| Some(Pace::Quick),
     harm: Harm {
+        stake: Some(Stake::Service),
         removal: Some("unmounts {name}"),
         undo: Some("unmounts {name}, unless it was there before"),
         ..Harm::NONE

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::effects::{converge, edit_fstab, look};
 use super::fstab::Entry;
 use super::{KIND, Mount, is_bind, read_entry};
+use crate::gate::Risk;
 use crate::kind::fields::{Reader, text};
 use crate::kind::{Context, Outcome};
 use crate::kinds::file::clean;
@@ -107,11 +108,12 @@ impl Undo for Mounts {
                 return Ok(Effect::kept("/etc/fstab had no entry to mount it again"));
             }
         };
+        let unmounts = goal.is_none() && now.mounted.is_some();
         if let Outcome::NotYet(why) = converge(&with(goal), cx).await? {
             return Err(why);
         }
         edit_fstab(&with(before.entry), cx.apply).await?;
-        Ok(Effect::Undone(verb))
+        Ok(Effect::Undone(verb).with_harm(unmounts.then_some(Risk::StopsService)))
     }
 }
 

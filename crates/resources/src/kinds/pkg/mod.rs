@@ -42,7 +42,7 @@ mod tests;
 mod transaction;
 mod undo;
 
-pub(crate) use self::undo::{depends_on_other_undos, gives_a_way_in, object, owners};
+pub(crate) use self::undo::{depends_on_other_undos, gives_a_way_in, is_sudo, object, owners};
 
 /// Where package managers have their settings, sources and keys.
 const SOURCE_DIRECTORIES: [&str; 5] =

@@ -14,11 +14,12 @@ use super::local::PackageFile;
 use super::manager::{self, Manager};
 use super::review::{Rejection, review};
 use super::{KIND, Pkg, downgrade, parts, repository};
+use crate::gate::Risk;
 use crate::kind::{Context, Resource};
 use crate::kinds::account::access::{Loss, is_server};
 use crate::ledger::{
     self, Claim, Effect, Entry, Job, Newcomer, PUT_BACK, Part, Patience, Profile, REMOVE, Room,
-    Stage, Undo, UndoHarm,
+    Stage, Undo,
 };
 use crate::machine::atomic_write::blocking;
 use quorate_base::ident::{ResourceId, listed};
@@ -57,7 +58,11 @@ pub(crate) fn owners<'p>(paths: impl Iterator<Item = &'p str>) -> BTreeMap<Strin
 
 /// Whether the package is an ssh server, or sudo.
 pub(crate) fn gives_a_way_in(name: &str) -> bool {
-    SSH_SERVERS.contains(&name) || SUDO.contains(&name)
+    SSH_SERVERS.contains(&name) || is_sudo(name)
+}
+
+pub(crate) fn is_sudo(name: &str) -> bool {
+    SUDO.contains(&name)
 }
 
 pub(crate) fn object(name: &str) -> String {
@@ -245,9 +250,8 @@ async fn return_to_version(database: &Database, job: &Job) -> Result<Effect, Str
     let Some(goal) = earlier_version(&job.entry, database, &job.cx) else {
         return Ok(Effect::Nothing);
     };
-    let others = job.needs.of_packaging.iter().filter(|other| {
-        other.n != job.entry.n && other.fate == ledger::Fate::Due(ledger::Reason::Rollback)
-    });
+    let others =
+        job.needs.of_packaging.iter().filter(|other| other.n != job.entry.n && other.is_rollback());
     let mut goals = vec![goal.clone()];
     goals.extend(others.filter_map(|other| earlier_version(other, database, &job.cx)));
 
@@ -356,7 +360,7 @@ async fn remove(
         return Ok(effect);
     }
     if !job.cx.apply {
-        return Ok(Effect::Harmful(REMOVE, UndoHarm::RemovesPackage));
+        return Ok(Effect::Harmful(REMOVE, Risk::RemovesPackage));
     }
     if database.is_held(name) {
         return Ok(Effect::kept("it is on hold"));

@@ -7,13 +7,14 @@ use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 
 use super::{Address, Setting, ini, json, read, splice, split_mark, toml};
+use crate::gate::Risk;
 use crate::kind::VALIDATE;
 use crate::kind::fields::Reader;
 use crate::kinds::edit;
 use crate::kinds::lines::{self, Removed};
 use crate::ledger::{
     Bytes, Claim, Effect, Entry, Job, Notes, PUT_BACK, Part, Passage, Profile, REMOVE, Reverted,
-    TextUndo, Undo, UndoHarm, digest, may_restore_rules, profile_of_edit,
+    TextUndo, Undo, digest, may_restore_rules, profile_of_edit,
 };
 use crate::machine::line_end;
 use quorate_base::ident::ResourceId;
@@ -242,7 +243,7 @@ impl Undo for Settings {
         profile_of_edit(entry)
     }
 
-    fn may_restore(&self, id: &ResourceId, fields: &Fields, _: Passage) -> Option<UndoHarm> {
+    fn may_restore(&self, id: &ResourceId, fields: &Fields, _: Passage) -> Option<Risk> {
         may_restore_rules(&self.claims(id, fields))
     }
 

@@ -3,13 +3,13 @@
 use async_trait::async_trait;
 
 use super::{KIND, Svc, unit_name};
+use crate::gate::Risk;
 use crate::kind::Context;
 use crate::kind::fields::text;
 use crate::kinds::account::access::{Loss, is_server};
 use crate::kinds::pkg;
 use crate::ledger::{
     self, Claim, Effect, Entry, Fate, Job, Owner, Part, Patience, Profile, Room, Stage, Undo,
-    UndoHarm,
 };
 use crate::machine::systemd::{
     Error, FileState, Load, Phase, Scope, Unit, UnitName, unit_with_alias,
@@ -156,8 +156,8 @@ impl Undo for Units {
         }
         let (fields, verb) = goal(entry, was_on);
         let harm = match (is_on, was_on) {
-            (true, false) if is_state(entry) => Some(UndoHarm::StopsService),
-            (false, true) if is_server(name.program()) => Some(UndoHarm::RestoresAccess),
+            (true, false) if is_state(entry) => Some(Risk::StopsService),
+            (false, true) if is_server(name.program()) => Some(Risk::Exposes),
             _ => None,
         };
         let disables = !is_state(entry) && is_on && !was_on;

@@ -220,7 +220,7 @@ fn judged_name(target: &Path, temporary: &Path) -> PathBuf {
 }
 
 /// Runs a resource outside the small pool that all files share, because a command can take long.
-pub(crate) async fn run_apart(resource: Arc<dyn Resource>, cx: Context) -> Result<Outcome, String> {
+pub async fn run_apart(resource: Arc<dyn Resource>, cx: Context) -> Result<Outcome, String> {
     if !resource.blocks() {
         return resource.run(&cx).await;
     }

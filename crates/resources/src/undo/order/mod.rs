@@ -100,6 +100,7 @@ impl Placed<'_> {
 /// Why an entry is undone. One that is done no longer says so.
 fn reason(entry: &Entry, history: &History) -> Reason {
     match entry.fate {
+        _ if entry.is_rollback() => Reason::Rollback,
         Fate::Due(reason) => reason,
         _ if history.is_rolled_back(entry.deploy.as_ref()) => Reason::Rollback,
         _ => Reason::Gone,

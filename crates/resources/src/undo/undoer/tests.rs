@@ -30,8 +30,8 @@ struct Host {
     running: Vec<ResourceId>,
     site: Deselected,
     is_disk_full: bool,
-    /// The resources whose undo a dry run finds to be harmful.
-    surprising: BTreeSet<String>,
+    /// What a dry run finds for each resource.
+    risks: BTreeMap<String, Vec<Risk>>,
 }
 
 #[derive(Default)]
@@ -58,7 +58,7 @@ fn fields() -> Fields {
 impl Host {
     fn new() -> Host {
         let mut host = Host { site: Deselected(Some(BTreeSet::new())), ..Host::default() };
-        host.basis = Basis { deploy: Some(Deploy::new(2, "")), ..host.conditions.basis(None) };
+        host.basis = Basis { deploy: Some(Deploy::new(2, "")), ..host.conditions.basis("", None) };
         host.conditions.site = "new".into();
         host.conditions.supply = Supply::Deploys;
         host.history.running = Some(Deploy::new(3, ""));
@@ -126,7 +126,7 @@ impl Host {
         };
         let mut effects = self.undoer.step(view, &self.site, event);
         if let [Effect::Examine(_)] = effects[..] {
-            return self.feed(Event::Examined(self.surprising.clone()));
+            return self.feed(Event::Examined(self.risks.clone()));
         }
         if let Some(Effect::Save(revision)) = effects.pop_if(|it| matches!(it, Effect::Save(_))) {
             assert!(effects.iter().all(|it| matches!(it, Effect::Report(_))), "it acts too early");
@@ -179,7 +179,7 @@ fn host_with_cause_of(hold: Hold) -> Host {
         Hold::Lockout => host.entry().fate = Fate::Held(Hold::Lockout),
         Hold::NeverSucceeded => host.entry().before = json!({ "succeeded": false }),
         Hold::EmptyRole => host.policy.empty_roles = ["role:db".to_owned()].into(),
-        Hold::Unseen | Hold::Unconfirmed => host.notice().confirmed.clear(),
+        Hold::Unseen | Hold::Unconfirmed | Hold::Revoked => host.notice().confirmed.clear(),
     }
     host
 }
@@ -259,7 +259,7 @@ fn site_that_returns_after_an_uncertain_plan_holds_nothing() {
 
 #[test]
 fn holds_begin_exactly_at_their_limits() {
-    let rows: [(Hold, Change, Fate); 9] = [
+    let rows: [(Hold, Change, Fate); 8] = [
         (Hold::TooMany, |it| drop(it.entries.pop_last()), GONE),
         (Hold::TooMany, |it| it.history.allowed = LIMIT + 1, GONE),
         (Hold::Label, |it| it.site.0 = Some([].into()), GONE),
@@ -267,7 +267,6 @@ fn holds_begin_exactly_at_their_limits() {
         (Hold::Input, Host::set_label, Fate::Held(Hold::Label)),
         (Hold::LostDeploy, |it| it.conditions.supply = Supply::File, GONE),
         (Hold::Unconfirmed, |it| it.history.notices = None, GONE),
-        (Hold::Unconfirmed, |it| it.history.failed = [Deploy::new(2, "")].into(), ROLLED_BACK),
         (Hold::Unconfirmed, |it| it.notice().confirmed = [fingerprint(&fields())].into(), GONE),
     ];
     for (row, (hold, change, expected)) in rows.into_iter().enumerate() {
@@ -276,6 +275,60 @@ fn holds_begin_exactly_at_their_limits() {
         host.load();
         assert_eq!(host.state().0, expected, "row {row}");
     }
+}
+
+#[test]
+fn automatic_rollback_runs_only_the_undocmd_of_a_suspect() {
+    fn lose_store(host: &mut Host, suspects: Option<&[&str]>) {
+        host.history.abandoned.insert(Deploy::new(2, ""));
+        let suspects = suspects.map(|all| all.iter().map(|name| (*name).to_owned()).collect());
+        host.history.suspects.extend(suspects.map(|all| (Deploy::new(2, ""), all)));
+    }
+    let held = Fate::Held(Hold::Unconfirmed);
+    let rows: [(Change, Fate); 4] = [
+        (|it| it.history.failed = [Deploy::new(2, "")].into(), held),
+        (|it| lose_store(it, Some(&["exec[firewall]"])), held),
+        (|it| lose_store(it, Some(&["exec[db]"])), ROLLED_BACK),
+        // Version 0.10 has kept no list.
+        (|it| lose_store(it, None), ROLLED_BACK),
+    ];
+    for (row, (change, expected)) in rows.into_iter().enumerate() {
+        let mut host = host_with_cause_of(Hold::Unconfirmed);
+        host.roll_back();
+        change(&mut host);
+        host.load();
+        assert_eq!(host.state().0, expected, "row {row}");
+    }
+}
+
+#[test]
+fn automatic_rollback_holds_an_old_sudo_rule_until_a_decision() {
+    let mut host = Host { entries: Entries::new(), ..Host::new() };
+    host.record(&ResourceId::new("file", "/etc/sudoers.d/ann"));
+    host.risks = [("file[/etc/sudoers.d/ann]".to_owned(), vec![Risk::RestoresSudoRule])].into();
+    host.roll_back();
+    host.history.failed = [Deploy::new(2, "")].into();
+    for _ in 0..2 {
+        host.load();
+        assert_eq!(host.state(), (Fate::Held(Hold::Unconfirmed), false));
+    }
+
+    host.feed(Event::Apply(vec![0]));
+    assert!(host.entry().is_rollback() && !host.entry().may_lock_out);
+}
+
+#[test]
+fn lockout_in_a_rollback_stays_held_until_it_is_confirmed() {
+    let mut host = Host { entries: Entries::new(), ..Host::new() };
+    host.record(&ResourceId::new("file", "/root/.ssh/authorized_keys"));
+    host.roll_back();
+    host.load();
+    host.entry().fate = Fate::Held(Hold::Lockout);
+    host.feed(Event::Changed(host.inputs()));
+    assert_eq!(host.state(), (Fate::Held(Hold::Lockout), false));
+
+    host.feed(Event::Apply(vec![0]));
+    assert!(host.entry().is_rollback() && host.entry().may_lock_out);
 }
 
 #[test]
@@ -290,7 +343,7 @@ fn consent_from_before_the_last_declaration_is_void() {
 fn surprising_undo_is_held_and_the_rest_goes() {
     let mut host = Host { entries: Entries::new(), ..Host::new() };
     host.record_files(2);
-    host.surprising = ["file[/0]".to_owned()].into();
+    host.risks = [("file[/0]".to_owned(), vec![Risk::RestoresOriginal])].into();
     host.load();
     assert_eq!(host.entries[&0].fate, Fate::Held(Hold::Unconfirmed));
     assert_eq!(host.entries[&1].fate, GONE);
@@ -300,7 +353,7 @@ fn surprising_undo_is_held_and_the_rest_goes() {
 fn confirmed_undo_is_no_surprise() {
     let mut host = Host { entries: Entries::new(), ..Host::new() };
     host.record_files(1);
-    host.surprising = ["file[/0]".to_owned()].into();
+    host.risks = [("file[/0]".to_owned(), vec![Risk::RestoresOriginal])].into();
     host.notice().confirmed.insert(crate::undo::consent::fingerprint_by_name("file[/0]"));
     host.load();
     assert_eq!(host.state().0, GONE);
