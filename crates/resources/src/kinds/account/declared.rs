@@ -32,7 +32,7 @@ pub(crate) fn may_lock_out(vertex: &Vertex) -> bool {
         "line" => {
             let only_adds =
                 !removes() && text(fields, "regexp").or(text(fields, "marker")).is_none();
-            !only_adds && resource.adds_to().is_some_and(access::depends_on)
+            !only_adds && resource.hints().path.is_some_and(|path| access::depends_on(&path))
         }
         "file" => resource.hints().path.is_some_and(|path| {
             let changes_files = removes() || flag(fields, "purge") || resource.copies_directory();
