@@ -25,9 +25,10 @@ pub(in crate::agent) struct Safeguards {
 
 impl Safeguards {
     pub(super) fn new(ledger: Ledger) -> Self {
+        let ledger = Arc::new(ledger);
         Safeguards {
-            guard: Arc::new(Guard::beside(&ledger)),
-            ledger: Arc::new(ledger),
+            guard: Arc::new(Guard::new(ledger.clone())),
+            ledger,
             owners: Arc::default(),
             deploy: None,
             may_adopt: false,

@@ -37,7 +37,7 @@ pub struct HeldChange {
 
 /// What the guarded runs of a host share.
 pub struct Guard {
-    folder: PathBuf,
+    ledger: Arc<Ledger>,
     state: Mutex<GuardState>,
 }
 
@@ -55,8 +55,8 @@ struct GuardState {
 }
 
 impl Guard {
-    pub fn beside(ledger: &Ledger) -> Guard {
-        Guard { folder: ledger.folder().to_owned(), state: Mutex::default() }
+    pub fn new(ledger: Arc<Ledger>) -> Guard {
+        Guard { ledger, state: Mutex::default() }
     }
 
     fn state(&self) -> MutexGuard<'_, GuardState> {
@@ -79,7 +79,7 @@ impl Guard {
         if history.running.is_none() {
             return Ok(());
         }
-        let path = self.folder.join(GRANTS_FILE);
+        let path = self.ledger.folder().join(GRANTS_FILE);
         let grants = state.grants.get_or_insert_with(|| {
             old = Arc::default();
             Grants::decode(&std::fs::read(&path).unwrap_or_default()).unwrap_or_default()
@@ -87,7 +87,7 @@ impl Guard {
         if !grants.take_graph(&old, graph, history) {
             return Ok(());
         }
-        let created = DirBuilder::new().recursive(true).mode(0o700).create(&self.folder);
+        let created = DirBuilder::new().recursive(true).mode(0o700).create(self.ledger.folder());
         let written = created.and_then(|()| state_file::write_durably(&path, &grants.encode()));
         written.map_err(|error| explain(&path, &error))
     }
@@ -101,7 +101,7 @@ impl Guard {
         run: &Arc<dyn Resource>,
         is_alone: bool,
     ) -> Option<Arc<dyn Resource>> {
-        let may_lock_out = declared::may_lock_out(vertex);
+        let may_lock_out = declared::may_lock_out(vertex, &self.ledger);
         let mut state = self.state();
         let confirmed = state.confirmed.get(&vertex.id).copied();
         let returned = state.grants.as_ref().and_then(|all| all.return_of(vertex, &state.history));
@@ -185,7 +185,7 @@ impl GuardedRun {
         }
         let previews = Previews::default();
         let outbox = SentValues::with_previews(previews.clone());
-        let dry = Context { apply: false, recorder: None, outbox, ..cx.clone() };
+        let dry = Context { apply: false, outbox, ..cx.clone() };
         let plan = match run_apart(self.plain.clone(), dry.clone()).await {
             Ok(Outcome::Unchanged) => return Ok(None),
             Ok(Outcome::WouldChange(plan)) => plan,

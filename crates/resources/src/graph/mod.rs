@@ -269,6 +269,14 @@ impl GraphView for Graph {
         own.filter(|(_, edge)| edge.notify).map(|((_, to), _)| to.clone()).collect()
     }
 
+    fn find_later_edit(
+        &self,
+        id: &ResourceId,
+        visit: &mut dyn FnMut(&ResourceId, &Fields) -> bool,
+    ) {
+        written_order::find_later(self, id, visit);
+    }
+
     fn mode_of(&self, path: &Path) -> Option<&str> {
         self.vertices.values().find_map(|vertex| {
             let is_there = |_: &&str| vertex.resource.hints().path.is_some_and(|own| own == path);

@@ -3,12 +3,13 @@
 //! The edges of this order are no dependencies: a failure does not block their targets, and they
 //! give way to all other edges. The engine lets the edits of a file take turns along them.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{HashMap, HashSet, VecDeque};
 
 use super::automatic_edges::Tangles;
 use super::{Edge, EdgeOrigin, Graph, Origin, Vertex};
 use crate::kind;
 use quorate_base::ident::ResourceId;
+use quorate_base::spec::Fields;
 
 type Successors<'g> = HashMap<&'g ResourceId, Vec<&'g ResourceId>>;
 
@@ -98,6 +99,30 @@ fn reached<'g>(start: &'g ResourceId, successors: &Successors<'g>) -> HashSet<&'
         open.extend(successors.get(id).into_iter().flatten().filter(|next| all.insert(**next)));
     }
     all
+}
+
+/// Calls `visit` for the edits that follow the edit `id` in its file, the nearest first, until it
+/// returns true.
+pub(super) fn find_later(
+    graph: &Graph,
+    id: &ResourceId,
+    visit: &mut dyn FnMut(&ResourceId, &Fields) -> bool,
+) {
+    let Some(file) = graph.vertices.get(id).and_then(|vertex| vertex.edited_file()) else { return };
+    let mut seen = HashSet::new();
+    let mut open = VecDeque::from([id]);
+    while let Some(earlier) = open.pop_front() {
+        let edges = graph.edges.range((earlier.clone(), ResourceId::new("", ""))..);
+        for ((_, to), _) in edges.take_while(|((from, _), _)| from == earlier) {
+            let Some(vertex) = graph.vertices.get(to) else { continue };
+            if vertex.edited_file().as_ref() == Some(&file) && seen.insert(to) {
+                if visit(to, &vertex.fields) {
+                    return;
+                }
+                open.push_back(to);
+            }
+        }
+    }
 }
 
 /// Removes the edges of the written order that newer edges have made part of a cycle.

@@ -10,6 +10,7 @@ use std::time::Duration;
 use thiserror::Error;
 
 use super::free_space::{DiskFull, DiskNeed};
+use crate::ledger::{UNDO, UNDONE_KIND};
 use quorate_base::spec::Fields;
 
 /// The longest wait for a limit of systemd. Its end is only an estimate, and can be never.
@@ -92,6 +93,12 @@ impl Pace {
     pub fn of(kind: &str, fields: &Fields) -> Option<Pace> {
         match super::find(kind) {
             Some(kind) => (kind.conduct.retries)(fields),
+            // An `undocmd` may have done half of its work.
+            None if kind == UNDO => {
+                let undone =
+                    super::str_field(fields, UNDONE_KIND).filter(|kind| *kind != "exec")?;
+                Pace::of(undone, &Fields::new()).or(Some(Pace::Quick))
+            }
             // The graph makes this resource out of the field `validate` of others.
             None => (kind == super::VALIDATE).then_some(Pace::Quick),
         }

@@ -104,6 +104,13 @@ pub trait GraphView: Send + Sync {
     }
     /// Calls `visit` for each resource that manages a path, unless it has `noop`.
     fn each_path(&self, _visit: &mut dyn FnMut(&Path, &ResourceId, &Fields)) {}
+    /// Calls `visit` for the edits that follow the edit `id` in its file, until it returns true.
+    fn find_later_edit(
+        &self,
+        _id: &ResourceId,
+        _visit: &mut dyn FnMut(&ResourceId, &Fields) -> bool,
+    ) {
+    }
     /// The declared fields of the resource `id`.
     fn fields_of(&self, _id: &ResourceId) -> Option<&Fields> {
         None

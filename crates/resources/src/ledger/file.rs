@@ -298,7 +298,7 @@ impl Ledger {
     }
 
     /// The open entry of a part.
-    pub(super) fn open(&self, claim: &Claim) -> Option<Entry> {
+    pub(crate) fn open(&self, claim: &Claim) -> Option<Entry> {
         if let Some(file) = &self.lock_unread().unread
             && file.has_few_entries(&claim.object)
         {
@@ -391,6 +391,9 @@ impl Ledger {
         for new in entries {
             let old = book.open(&new.claim).cloned();
             let entry = match &old {
+                Some(old) if old.n == new.n => {
+                    Entry { before: new.before, written: new.written, ..old.clone() }
+                }
                 // Another resource has seen the part first.
                 Some(_) if new.written.is_empty() => continue,
                 Some(old) => Entry { written: new.written, ..old.clone() },

@@ -11,6 +11,7 @@
 //! An undo is not always the exact reverse. That of a created user also takes its groups away, and
 //! that of a package leaves its dependencies installed.
 
+mod batch;
 mod collected;
 mod effects;
 mod entry;
@@ -34,6 +35,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use sha2::{Digest, Sha256};
 
+pub(crate) use self::batch::{Batch, BatchMember};
 pub use self::collected::CollectedFrom;
 pub use self::entry::{Basis, Deploy, Entry, Fate, Hold, Owner, Part, Reason};
 pub(crate) use self::entry::{Claim, fields_of, stored};
@@ -49,7 +51,7 @@ pub(crate) use self::replacement::{Hindrance, Obstacles};
 pub use self::settled::Settlement;
 pub use self::shared_owner::SharedOwner;
 pub(crate) use self::step::Refusal;
-pub use self::step::{Report, SECRET, Step, UNDO, Verdict};
+pub use self::step::{Report, SECRET, Step, UNDO, UNDONE_KIND, Verdict};
 pub(crate) use self::swap::Swapped;
 pub use self::swap::{OldEdits, Predecessors, Swap};
 use crate::gate::Risk;
@@ -181,6 +183,22 @@ pub trait Undo: Debug + Sync {
         None
     }
 
+    /// Whether a resource writes the text of its `new` fields in the place of that of its `old` ones.
+    /// Its last claim is then a new name for the same part.
+    fn rewrites(&self, _old: &Fields, _new: &Fields) -> bool {
+        false
+    }
+
+    /// Whether the agent has written the text of an entry, so that a new text may replace it.
+    fn is_own_text(&self, _entry: &Entry) -> bool {
+        false
+    }
+
+    /// Whether the undo only edits a file, so that it can share its write with others.
+    fn only_edits(&self, entry: &Entry) -> bool {
+        entry.claim.aspect.is_edit()
+    }
+
     /// Undoes one entry, unless this is a dry run.
     async fn undo(&self, job: &Job) -> Result<Effect, String>;
 
@@ -277,6 +295,11 @@ impl Effect {
         }
     }
 
+    /// Whether the undo has changed its part.
+    pub(crate) fn has_changed(&self) -> bool {
+        matches!(self, Effect::Undone(_) | Effect::Harmful(..) | Effect::Detailed(..))
+    }
+
     /// Whether the part stays although it is not as it was before.
     pub(crate) fn is_kept(&self) -> bool {
         matches!(self, Effect::Kept(_) | Effect::Needed(_) | Effect::NoWayBack(_))
@@ -340,6 +363,15 @@ impl Job {
     pub(crate) fn keep_copy(&self, path: std::path::PathBuf, content: Vec<u8>) {
         if self.cx.apply && !self.entry.owner.secret {
             self.cx.outbox.replaced(Replaced::new(path, content));
+        }
+    }
+
+    /// Replaces the old state in the ledger, for an entry that outlasts its undo. This blocks.
+    pub(crate) fn amend(&self, before: impl serde::Serialize) {
+        let Some(ledger) = self.needs.ledger.as_ref().filter(|_| self.cx.apply) else { return };
+        if let Some(entry) = ledger.with(|all| all.get(&self.entry.n).cloned()) {
+            // The undo is right without it.
+            drop(ledger.add(vec![Entry { before: serde_json::json!(before), ..entry }], false));
         }
     }
 

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
-use super::Entry;
+use super::{Entry, Ledger};
 use crate::kinds::pkg;
 use crate::machine::small_file;
 use quorate_base::ident::ResourceId;
@@ -29,6 +29,8 @@ pub(crate) struct Needs {
     pub(crate) of_packaging: Vec<Entry>,
     /// The keywords of sshd that the site goes on setting, in lower case.
     pub(crate) ssh_keywords: BTreeSet<String>,
+    /// Where an undo notes what a later rollback needs.
+    pub(crate) ledger: Option<Arc<Ledger>>,
     /// The files that these units name, each with the resource.
     used: OnceLock<BTreeMap<String, ResourceId>>,
     /// The leaving files that belong to a package, each with that package.
@@ -44,6 +46,7 @@ impl Needs {
     pub(super) fn without_services(&self) -> Needs {
         Needs {
             of_packaging: self.of_packaging.clone(),
+            ledger: self.ledger.clone(),
             ..Needs::new(self.leaving.clone(), Vec::new())
         }
     }

@@ -141,6 +141,29 @@ impl Notes<'_> {
         }
     }
 
+    /// Says exactly which values count as the agent's. The last one is what the run writes.
+    pub(crate) fn set_written(&mut self, part: &Part, written: Vec<String>) {
+        if let Some((entry, is_changed)) = self.find(part)
+            && entry.written != written
+        {
+            let forgets_a_value = entry.written.iter().any(|old| !written.contains(old));
+            entry.written = written;
+            *is_changed = true;
+            self.forgets_a_value |= forgets_a_value;
+        }
+    }
+
+    /// Replaces the old state of a part that has an entry.
+    pub(crate) fn set_before(&mut self, part: &Part, before: impl Serialize) {
+        let before = serde_json::json!(before);
+        if let Some((entry, is_changed)) = self.find(part)
+            && entry.before != before
+        {
+            entry.before = before;
+            *is_changed = true;
+        }
+    }
+
     /// Writes the changed entries. They reach the disk with [`Context::before_change`].
     pub(crate) fn save(&mut self) -> Result<(), String> {
         let changed = self.entries.drain(..).filter(|(_, is_changed)| *is_changed);

@@ -85,18 +85,23 @@ impl Asides {
         locked(&self.returns).clear();
     }
 
-    /// Notes that the undo of entry `n` has found a path like this.
-    pub(super) async fn note(&self, n: u64, path: &Path, (before, content): (Snapshot, Vec<u8>)) {
+    /// Notes that the undos of these entries have found a path like this.
+    pub(super) async fn note(
+        &self,
+        numbers: &[u64],
+        path: &Path,
+        (before, content): (Snapshot, Vec<u8>),
+    ) {
         let Some((after, _)) = look(path).await else { return };
         let mut paths = locked(&self.paths);
         if let Some(aside) = paths.get_mut(path).filter(|aside| aside.left == before.token()) {
             aside.left = after.token();
-            aside.entries.push(n);
+            aside.entries.extend(numbers);
             return;
         }
         if self.bytes.load(Ordering::Relaxed) + content.len() <= ASIDE_BYTES_MAX {
             self.bytes.fetch_add(content.len(), Ordering::Relaxed);
-            let aside = Aside { before, content, left: after.token(), entries: vec![n] };
+            let aside = Aside { before, content, left: after.token(), entries: numbers.to_vec() };
             if let Some(old) = paths.insert(path.to_owned(), aside) {
                 self.bytes.fetch_sub(old.content.len(), Ordering::Relaxed);
             }
@@ -194,6 +199,7 @@ impl Replacement {
             needs: Arc::new(Needs::default()),
             kept: Arc::default(),
             may_return: false,
+            batch: None,
             ledger: any.ledger.clone(),
         };
         let as_rollback =

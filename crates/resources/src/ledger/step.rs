@@ -8,8 +8,8 @@ use async_trait::async_trait;
 
 use super::effects::Effects;
 use super::{
-    BlockingUndo, Claim, Effect, Entry, Fate, Job, Ledger, Needs, OtherChanges, Part, UndoForecast,
-    replacement,
+    Batch, BlockingUndo, Claim, Effect, Entry, Fate, Job, Ledger, Needs, OtherChanges, Part,
+    UndoForecast, replacement,
 };
 use crate::kind::{Context, InGraph, Outcome, Resource, Watch};
 use crate::kinds::account::access::ONE_AT_A_TIME;
@@ -19,6 +19,8 @@ use quorate_base::ident::ResourceId;
 
 /// The kind of a `Step`. No file can declare it.
 pub const UNDO: &str = "undo";
+/// The field of a step that names the kind of its first entry.
+pub const UNDONE_KIND: &str = "kind";
 /// The field that marks the step of a resource with a secret.
 pub const SECRET: &str = "(secret)";
 
@@ -48,6 +50,8 @@ pub struct Step {
     pub(crate) may_return: bool,
     /// The paths of which this step or an earlier one has kept a part.
     pub(crate) kept: Arc<Mutex<BTreeSet<String>>>,
+    /// Set if the step edits a file.
+    pub(crate) batch: Option<Arc<Batch>>,
 }
 
 impl std::fmt::Debug for Step {
@@ -63,6 +67,9 @@ const FOLLOW_CONTENT: [Part; 4] = [Part::Existence, Part::Owner, Part::Group, Pa
 const NO_ORIGINAL: &str = "the host has managed it since before it had a ledger";
 
 const MAY_BE_HELD: &str = "its undo will be held, unless this deploy gives another way to log in";
+
+/// The check for a lockout must still be right when a step reaches its last entry.
+pub(super) static LOCKOUT_TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
 /// The entries that a step has yet to undo.
 pub(super) type Queue = Box<dyn Iterator<Item = Entry> + Send>;
@@ -82,10 +89,8 @@ impl Step {
 
         let before = replacement::look(path).await;
         let effect = undo.undo(job).await?;
-        if let (Effect::Undone(_) | Effect::Harmful(..) | Effect::Detailed(..), Some(before)) =
-            (&effect, before)
-        {
-            self.ledger.asides.note(job.entry.n, path, before).await;
+        if let Some(before) = before.filter(|_| effect.has_changed()) {
+            self.ledger.asides.note(&[job.entry.n], path, before).await;
         }
         Ok(effect)
     }
@@ -218,8 +223,6 @@ impl Step {
 
     /// Undoes the due entries. If one of them would lock the administrators out, all are held.
     async fn undo_or_hold(&self, cx: &Context) -> Effects {
-        // The dry run must still be right when the real one reaches its last entry.
-        static TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
         let may_lock_out = |entry: &Entry| {
             entry.is_due() && !entry.may_lock_out && super::profile(entry).concerns_access
         };
@@ -227,7 +230,7 @@ impl Step {
             return self.undo_all(self.due(), cx).await;
         }
 
-        let _turn = TURN.lock().await;
+        let _turn = LOCKOUT_TURN.lock().await;
         let kept = Arc::new(Mutex::new(self.kept().clone()));
         let dry = Context { apply: false, validation: None, ..cx.clone() };
         if !(Step { kept, ..self.clone() }).undo_all(self.due(), &dry).await.is_held {
@@ -320,8 +323,11 @@ impl Resource for Step {
         if !cx.apply {
             return Ok(Outcome::WouldChange("reverted".to_owned()));
         }
-        // A replacement or a failed run has not refreshed the services. The refreshes of an
-        // earlier agent are owed already, or have begun.
+        if self.has_entry(Entry::is_due) {
+            self.undo_in_batch(cx).await;
+        }
+        // A batch, a replacement or a failed run has not refreshed the services. The refreshes of
+        // an earlier agent are owed already, or have begun.
         let had_changed = self.ledger.has_changed_any(&self.entries);
         let is_gone = self.has_entry(|it| it.is_due() && !it.is_rollback());
         if self.has_entry(Entry::is_due) {

@@ -248,6 +248,20 @@ impl<'a> Coverage<'a> {
         })
     }
 
+    /// The new claim of the resource `owner`, if it only writes another text in the place of
+    /// `claim`. It had these `fields`.
+    pub(super) fn rewritten(
+        &self,
+        claim: &Claim,
+        owner: &ResourceId,
+        fields: &Fields,
+    ) -> Option<Claim> {
+        let (now, is_open) = self.resources.get(owner)?;
+        let undo =
+            ledger::of(owner.kind()).filter(|undo| !is_open && undo.rewrites(fields, now))?;
+        undo.claims(owner, now).pop().filter(|new| new.object == claim.object && new != claim)
+    }
+
     /// The resource that takes over from one that has left, if every part is still claimed.
     pub fn successor(&self, id: &ResourceId, fields: &Fields) -> Option<&'a ResourceId> {
         let mut successor = None;
@@ -268,6 +282,7 @@ impl<'a> Coverage<'a> {
             let mut claims = claims.iter().filter(|claim| !matches!(claim.aspect, Part::Tree(_)));
             claims.any(|claim| {
                 matches!(self.find(claim, id, fields), None | Some(Cover::Copy { .. }))
+                    && self.rewritten(claim, id, fields).is_none()
             })
         };
         applied(program).filter(leaves).collect()

@@ -18,6 +18,7 @@ mod plain;
 mod plan;
 mod progress;
 mod revisions;
+mod rewrites;
 mod sharing;
 mod steps;
 mod undoer;

@@ -11,7 +11,7 @@ use super::coverage::{Cover, Coverage};
 use super::plain::PlainSearch;
 use super::sharing::{self, OtherSites};
 use super::{
-    Certainty, Conditions, History, InSource, LIMIT, Owners, SiteQueries, Supply, consent,
+    Certainty, Conditions, History, InSource, LIMIT, Owners, SiteQueries, Supply, consent, rewrites,
 };
 use crate::graph::{Origin, Vertex};
 use crate::kind::WAITS;
@@ -141,11 +141,22 @@ fn fates<'a>(
     let mut resumed = HashSet::new();
     let mut reopened = HashMap::new();
 
+    let mut open = Vec::new();
     for entry in entries.values() {
-        if entry.is_done() || now.owners.awaits_exports(&entry.owner) {
-            continue;
+        let is_idle = entry.is_done() || now.owners.awaits_exports(&entry.owner);
+        if !is_idle && !plain.as_mut().is_some_and(|plain| plain.is_plain(entry, now)) {
+            open.push(entry);
         }
-        if plain.as_mut().is_some_and(|plain| plain.is_plain(entry, now)) {
+    }
+    let mut rewritten = rewrites::moves(&open, entries, now.owners, coverage);
+
+    for entry in open {
+        if let Some(claim) = rewritten.remove(&entry.n) {
+            let moved = Entry { claim, doubt: None, ..entry.clone() };
+            match claimed(&moved, &entry.owner.id(), now, &mut handovers) {
+                Some(next) => plan.revision.changed.push(next),
+                None => plan.revision.ended.push(entry.n),
+            }
             continue;
         }
 
@@ -289,7 +300,8 @@ impl Plan {
 
     /// Adds the entries whose resources have just left the site, and holds those in doubt.
     fn add_gone(&mut self, mut gone: Vec<Entry>, now: &Situation<'_>) {
-        let own = gone.iter().filter(|entry| !is_collected(entry, now.owners));
+        let own =
+            gone.iter().filter(|entry| !is_collected(entry, now.owners) && !is_edited(entry, now));
         let resources: BTreeSet<_> = own.map(|entry| &entry.owner.resource).collect();
         let are_too_many = resources.len() > LIMIT.max(now.history.allowed);
         for entry in &mut gone {
@@ -300,6 +312,18 @@ impl Plan {
         }
         self.revision.changed.append(&mut gone);
     }
+}
+
+/// Whether the resource of an entry stays with another text, so that no preview has counted it.
+fn is_edited(entry: &Entry, now: &Situation<'_>) -> bool {
+    let vertex = now.owners.graph.vertices.get(&entry.owner.id());
+    vertex.zip(ledger::of(&entry.kind)).is_some_and(|(vertex, undo)| {
+        undo.rewrites(&entry.owner.fields(), &vertex.fields)
+            && undo
+                .claims(&vertex.id, &vertex.fields)
+                .iter()
+                .any(|it| it.object == entry.claim.object)
+    })
 }
 
 fn hold_of_gone(entry: &Entry, are_too_many: bool, now: &Situation<'_>) -> Option<Hold> {
@@ -313,7 +337,7 @@ fn hold_of_gone(entry: &Entry, are_too_many: bool, now: &Situation<'_>) -> Optio
         Some(Hold::OtherGraph)
     } else if now.owners.policy.is_emptied(&entry.owner.roles) {
         Some(Hold::EmptyRole)
-    } else if are_too_many && !ledger::profile(entry).concerns_access {
+    } else if are_too_many && !is_edited(entry, now) && !ledger::profile(entry).concerns_access {
         Some(Hold::TooMany)
     } else {
         consent::hold(entry, now.history)
@@ -409,9 +433,22 @@ fn clashes(entry: &Entry, cover: &Cover<'_>, coverage: &Coverage<'_>, now: &Situ
         Cover::Whole(id) => {
             let writes_content =
                 || coverage.has(&Claim::new(&entry.claim.object, Part::Content), id);
-            wants_other_type(entry, &now.owners.graph.vertices[*id], writes_content)
+            let vertex = &now.owners.graph.vertices[*id];
+            wants_other_type(entry, vertex, writes_content)
+                || is_departed_link(entry, vertex, coverage)
         }
     }
+}
+
+/// Whether only an edit claims the path of a link that has left the site. It must not write into
+/// the file behind that link.
+fn is_departed_link(entry: &Entry, vertex: &Vertex, coverage: &Coverage<'_>) -> bool {
+    let content = Claim::new(&entry.claim.object, Part::Content);
+    entry.is_link()
+        && entry.holds_content()
+        && entry.owner.gone
+        && vertex.resource.edit_group().is_some()
+        && coverage.find(&content, &vertex.id, &Fields::new()).is_none()
 }
 
 /// [`clashes`] for a resource that claims the whole part.

@@ -12,7 +12,7 @@ use crate::kinds::account::rules;
 use crate::kinds::pkg;
 use crate::kinds::puppet::twin;
 use crate::kinds::validate::set_of;
-use crate::ledger::{self, Entry, Ledger, Needs, Owner, Part, SharedOwner, Step, UNDO};
+use crate::ledger::{self, Batch, Entry, Ledger, Needs, Owner, Part, SharedOwner, Step, UNDO};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 
@@ -96,6 +96,7 @@ pub fn steps<'e>(
     if entries.iter().filter_map(|entry| entry.claim.path()).any(rules::configures_sshd) {
         needs.ssh_keywords = ssh_keywords(graph);
     }
+    needs.ledger = Some(ledger.clone());
     let needs = Arc::new(needs);
     let kept = Arc::default();
     let mut groups: BTreeMap<&str, Vec<&Entry>> = BTreeMap::new();
@@ -104,7 +105,13 @@ pub fn steps<'e>(
         // The files of an archive may lie in any directory that has an entry of its own.
         own.insert(if entry.unpacked_into().is_some() { 0 } else { own.len() }, entry);
     }
+    let mut batches: HashMap<&str, Arc<Batch>> = HashMap::new();
     let step = |(resource, own): (&str, Vec<&'e Entry>)| {
+        let only_edits =
+            |entry: &&Entry| ledger::of(&entry.kind).is_some_and(|it| it.only_edits(entry));
+        let edits = Vec::from_iter(own.iter().copied().filter(only_edits));
+        let file = edits.first().map(|entry| entry.claim.object.as_str());
+        let file = file.filter(|file| edits.iter().all(|entry| entry.claim.object == *file));
         let step = Step {
             ledger: ledger.clone(),
             resource: resource.to_owned(),
@@ -112,6 +119,7 @@ pub fn steps<'e>(
             needs: needs.clone(),
             may_return: false,
             kept: Arc::clone(&kept),
+            batch: file.map(|file| batches.entry(file).or_default().clone()),
         };
         (step, own)
     };

@@ -187,7 +187,14 @@ impl Checked {
                 self.add_harm(host, Risk::Overwrites, spec.id.to_string(), true);
             }
             let undo = ledger::of(spec.id.kind());
-            if undo.is_some_and(|it| it.returning_by_edit(fields, &spec.fields, None).is_some()) {
+            // Only the host knows whether the old text of an access is the agent's, or stays.
+            let replaces_access = undo.is_some_and(|undo| {
+                undo.rewrites(fields, &spec.fields)
+                    && undo.may_restore(&spec.id, fields, Passage::Returns).is_some()
+            });
+            if (is_site && replaces_access)
+                || undo.is_some_and(|it| it.returning_by_edit(fields, &spec.fields, None).is_some())
+            {
                 self.ask_without_undos(host);
             }
         }

@@ -11,13 +11,13 @@ use crate::gate::Risk;
 use crate::graph::Vertex;
 use crate::kind::fields::{flag, text};
 use crate::kind::{Context, Preview};
-use crate::kinds::{authorized_key, pkg};
-use crate::ledger;
+use crate::kinds::{authorized_key, line, pkg};
+use crate::ledger::{self, Ledger};
 use crate::machine::small_file;
 use quorate_base::ident::ResourceId;
 
 /// Whether a run of the resource may close a way into the host. This is quick.
-pub(crate) fn may_lock_out(vertex: &Vertex) -> bool {
+pub(crate) fn may_lock_out(vertex: &Vertex, ledger: &Ledger) -> bool {
     let Vertex { id, fields, resource, .. } = vertex;
     let removes = || ledger::removes(fields);
     match id.kind() {
@@ -30,9 +30,10 @@ pub(crate) fn may_lock_out(vertex: &Vertex) -> bool {
         "svc" => is_server(id.name()) && text(fields, "state") == Some("stopped"),
         "pkg" => pkg::gives_a_way_in(id.name()) && removes(),
         "line" => {
-            let only_adds =
-                !removes() && text(fields, "regexp").or(text(fields, "marker")).is_none();
-            !only_adds && resource.hints().path.is_some_and(|path| access::depends_on(&path))
+            resource.hints().path.filter(|path| access::depends_on(path)).is_some_and(|path| {
+                let searches = text(fields, "regexp").or(text(fields, "marker")).is_some();
+                removes() || searches || line::has_earlier_text(&path, fields, ledger)
+            })
         }
         "file" => resource.hints().path.is_some_and(|path| {
             let changes_files = removes() || flag(fields, "purge") || resource.copies_directory();
@@ -64,7 +65,9 @@ pub(crate) fn locks_out(
     let path = resource.hints().path;
     let nothing = BTreeSet::new();
 
-    let mut losses = Vec::from_iter(key.as_ref().map(Loss::Key));
+    let replaced =
+        key.as_ref().map(|key| authorized_key::replaced_keys(key, cx)).unwrap_or_default();
+    let mut losses = Vec::from_iter(key.iter().chain(&replaced).map(Loss::Key));
     for Preview { path, content, .. } in contents {
         losses.extend(content.as_ref().map(|content| Loss::Content(path, content)));
     }

@@ -75,6 +75,12 @@ impl KeyEntry {
         files.dedup_by(|second, first| {
             second.canonicalize().is_ok_and(|real| first.canonicalize().is_ok_and(|it| it == real))
         });
+        // A group has only one file, and the second one is mostly missing.
+        if cx.edits.is_some()
+            && files.get(1).is_some_and(|second| second.symlink_metadata().is_err())
+        {
+            files.truncate(1);
+        }
         // A problem with one file must not leave the key in the other.
         let results: Vec<_> = files.iter().map(remove).collect();
         let outcomes = results.into_iter().collect::<Result<Vec<_>, _>>()?;
@@ -97,7 +103,8 @@ pub(super) fn retire_earlier(current: Option<&KeyEntry>, cx: &Context) -> Result
     let mut entries = Vec::from_iter(current.cloned());
     let mut result = Ok(false);
     for old in before.iter().filter(|old| Some(*old) != current) {
-        if super::undo::is_left_to_the_ledger(old, cx)? {
+        let is_replaced = current.is_some_and(|key| super::replaced_keys(key, cx).contains(old));
+        if is_replaced || super::undo::is_left_to_the_ledger(old, cx)? {
             continue;
         }
         // The record below must not forget a key that only a draft has lost.

@@ -92,6 +92,31 @@ pub(super) fn finder(line: Option<&str>) -> Finder<'_> {
     Finder::new(line.and_then(KeyLine::parse).map_or("", |line| line.key))
 }
 
+/// Like [`plan`], but the `wanted` line takes the place of the keys with the `earlier` fingerprints.
+pub(super) fn plan_in_place(old: &[u8], key: &str, wanted: &str, earlier: &[&str]) -> Option<Edit> {
+    if earlier.is_empty() {
+        return plan(old, key, Some(wanted));
+    }
+    let fingerprint_of =
+        |line: &[u8]| KeyLine::parse(&String::from_utf8_lossy(line)).map(|it| fingerprint(it.key));
+    let lines = Vec::from_iter(lines::of(old).into_iter().map(|line| (line, fingerprint_of(line))));
+
+    let mut is_missing = lines.iter().all(|(_, found)| found.as_deref() != Some(key));
+    let mut content = Vec::with_capacity(old.len());
+    for (line, found) in lines {
+        if !found.is_some_and(|found| earlier.contains(&found.as_str())) {
+            content.extend(line);
+        } else if std::mem::take(&mut is_missing) {
+            content.extend([wanted.as_bytes(), line_end::of(old)].concat());
+        }
+    }
+    if content == old {
+        return plan(old, key, Some(wanted));
+    }
+    let content = plan(&content, key, Some(wanted)).map_or(content, |edit| edit.content);
+    Some(Edit { content, step: "key replaced" })
+}
+
 /// Plans a file in which `wanted` is the only line whose key has the fingerprint `key`. Without
 /// `wanted`, none stays.
 pub(super) fn plan(old: &[u8], key: &str, wanted: Option<&str>) -> Option<Edit> {

@@ -16,7 +16,8 @@ pub use entry::KeyEntry;
 use key::KeyLine;
 use location::KeyFile;
 use nix::unistd::{Uid, User};
-pub(super) use undo::{closed_key, has_key};
+pub(crate) use undo::key_of_entry;
+pub(super) use undo::{closed_key, has_key, replaced_keys};
 
 use super::edit;
 use crate::kind::fields::{Reader, text};
@@ -219,16 +220,27 @@ impl Wanted {
         if cx.apply && user.uid != Uid::effective() {
             needs_root("manage the SSH keys of another user")?;
         }
-        self.record(user, cx)?;
+        let mut earlier = self.record(user, cx)?;
         let path = self.path(user);
+        earlier.retain(|old| !old.is_declared_in(&path, cx));
         let Some(line) = &self.line else {
+            for old in &earlier {
+                old.remove(Some(user), |_| false, cx)?;
+            }
             let stays = |file: &Path| file != path && self.entry.is_declared_in(file, cx);
             return self.entry.remove(Some(user), stays, cx);
         };
         let at = ConfinedPath { path: &path, within: cx.within.as_deref() };
         let file = KeyFile { at, user, mkdir: self.mkdir };
-        let plan = |old: &[u8]| Ok(key::plan(old, &self.entry.fingerprint, Some(line)));
-        edit::announced(&file, cx, plan)
+        let replaced = Vec::from_iter(earlier.iter().map(|old| old.fingerprint.as_str()));
+        let plan =
+            |old: &[u8]| Ok(key::plan_in_place(old, &self.entry.fingerprint, line, &replaced));
+        let outcome = edit::announced(&file, cx, plan)?;
+        // sshd reads a second file too.
+        for old in &earlier {
+            old.remove(Some(user), |other| other == path, cx)?;
+        }
+        Ok(outcome)
     }
 
     fn path(&self, user: &User) -> PathBuf {

@@ -1,6 +1,7 @@
 //! Removes a key, also one that was there before, and keeps a copy of its line. A rollback puts
 //! back the old line instead.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use async_trait::async_trait;
@@ -127,19 +128,58 @@ fn claim(user: &str, file: Option<&Path>, fingerprint: &str) -> Claim {
 }
 
 impl Wanted {
-    pub(super) fn record(&self, user: &User, cx: &Context) -> Result<(), String> {
-        let Some(recorder) = &cx.recorder else { return Ok(()) };
+    /// Returns the earlier keys of the resource that are still there.
+    pub(super) fn record(&self, user: &User, cx: &Context) -> Result<Vec<KeyEntry>, String> {
+        let Some(recorder) = &cx.recorder else { return Ok(Vec::new()) };
         let key = self.entry.clone();
         let Claim { object, aspect } = claim(&key.user, key.file.as_deref(), &key.fingerprint);
         let mut notes = recorder.notes(&object);
-        if notes.get(&aspect).is_some() {
-            return Ok(());
+        let recorded = notes.get(&aspect).cloned();
+        let earlier = recorded.as_ref().map(|entry| earlier_keys(entry, &key)).unwrap_or_default();
+        if recorded.is_some() && (earlier.is_empty() || !cx.apply) {
+            return Ok(earlier);
         }
-        let draft = cx.edits.as_ref().and_then(|group| group.content());
-        let line = line_of(&key, user, self.line.as_deref(), draft);
-        notes.first(KIND.name, &aspect, Before { line, key });
-        notes.save()
+
+        let draft = || cx.edits.as_ref().and_then(|group| group.content());
+        let line = line_of(&key, user, self.line.as_deref(), draft());
+        let Some(recorded) = recorded else {
+            notes.first(KIND.name, &aspect, Before { line, key });
+            return notes.save().map(|()| Vec::new());
+        };
+
+        // The entry has moved here from an earlier key, and lists that one until it has gone.
+        if recorded.before::<Before>()?.key != key {
+            let line = line.filter(|_| !recorded.written.contains(&key.fingerprint));
+            notes.set_before(&aspect, Before { line, key: key.clone() });
+        }
+        let left = Vec::from_iter(
+            earlier.into_iter().filter(|old| line_of(old, user, None, draft()).is_some()),
+        );
+        let mut written = Vec::from_iter(left.iter().map(|old| old.fingerprint.clone()));
+        written.extend((!left.is_empty()).then_some(key.fingerprint));
+        notes.set_written(&aspect, written);
+        notes.save().map(|()| left)
     }
+}
+
+/// The keys that the agent has written for an entry before the `present` one.
+fn earlier_keys(entry: &Entry, present: &KeyEntry) -> Vec<KeyEntry> {
+    let recorded = key_of_entry(entry).map(|key| key.fingerprint);
+    let mut all = BTreeSet::from_iter(entry.written.iter().cloned().chain(recorded));
+    all.remove(&present.fingerprint);
+    all.into_iter().map(|fingerprint| KeyEntry { fingerprint, ..present.clone() }).collect()
+}
+
+/// The keys whose place the next run of a resource with the `present` key takes.
+pub(crate) fn replaced_keys(present: &KeyEntry, cx: &Context) -> Vec<KeyEntry> {
+    let claim = claim(&present.user, present.file.as_deref(), &present.fingerprint);
+    let entry = cx.recorder.as_ref().and_then(|recorder| recorder.entry(&claim));
+    entry.map(|entry| earlier_keys(&entry, present)).unwrap_or_default()
+}
+
+/// The key that an entry of this kind stands for.
+pub(crate) fn key_of_entry(entry: &Entry) -> Option<KeyEntry> {
+    entry.before().ok().filter(|_| entry.kind == KIND.name).map(|before: Before| before.key)
 }
 
 #[derive(Debug)]
@@ -156,6 +196,19 @@ impl Undo for Keys {
 
     fn profile(&self, _: &Entry) -> Profile {
         Profile::ending_access()
+    }
+
+    fn rewrites(&self, old: &Fields, new: &Fields) -> bool {
+        !ledger::removes(old) && !ledger::removes(new)
+    }
+
+    fn is_own_text(&self, entry: &Entry) -> bool {
+        let is_added = entry.before::<Before>().is_ok_and(|before| before.line.is_none());
+        is_added && !entry.adopted && !entry.owner.removes
+    }
+
+    fn only_edits(&self, _: &Entry) -> bool {
+        true
     }
 
     fn needs_no_original(&self) -> bool {
@@ -214,16 +267,35 @@ fn undo(job: &Job) -> Result<Effect, String> {
     let line = line.filter(|_| !job.entry.adopted);
     let user = look_up(&key.user)?;
     let files = key.files(user.as_ref());
-    let stays = |path: &Path| key.is_declared_in(path, cx);
-    let Some(file) = files.first().filter(|file| !stays(file)) else { return Ok(Effect::Nothing) };
+    let Some(file) = files.first() else { return Ok(Effect::Nothing) };
+
+    // The write that should have replaced an earlier key may have failed.
+    let mut of_earlier = Effect::Nothing;
+    for earlier in earlier_keys(&job.entry, &key) {
+        match remove(&earlier, user.as_ref(), file, job)? {
+            Effect::Held => return Ok(Effect::Held),
+            Effect::Nothing => {}
+            effect => of_earlier = effect,
+        }
+    }
+    if key.is_declared_in(file, cx) {
+        return Ok(of_earlier);
+    }
     if let (true, Some(user), Some(_)) = (job.is_rollback(), &user, &line) {
         let outcome = Wanted { entry: key, line, mkdir: true }.converge_for(user, cx)?;
         return Ok(job.effect(outcome, PUT_BACK)?.with_harm(Some(Risk::Reopens)));
     }
-    let now = user.as_ref().and_then(|user| line_of(&key, user, None, None));
-    if now.is_some() && job.locks_out(Loss::Key(&key))? {
+    let effect = remove(&key, user.as_ref(), file, job)?;
+    Ok(if effect == Effect::Nothing { of_earlier } else { effect })
+}
+
+fn remove(key: &KeyEntry, user: Option<&User>, file: &Path, job: &Job) -> Result<Effect, String> {
+    let cx = &job.cx;
+    let draft = cx.edits.as_ref().and_then(|group| group.content());
+    let now = user.and_then(|user| line_of(key, user, None, draft));
+    if now.is_some() && job.locks_out(Loss::Key(key))? {
         return Ok(Effect::Held);
     }
-    now.into_iter().for_each(|line| job.keep_copy(file.clone(), (line + "\n").into_bytes()));
-    job.effect(key.remove(user.as_ref(), stays, cx)?, REMOVE)
+    now.into_iter().for_each(|line| job.keep_copy(file.to_owned(), (line + "\n").into_bytes()));
+    job.effect(key.remove(user, |path| key.is_declared_in(path, cx), cx)?, REMOVE)
 }

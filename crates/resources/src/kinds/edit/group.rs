@@ -24,6 +24,8 @@ pub(in crate::kinds) type DraftWriter = Box<dyn FnOnce(Draft) -> bool + Send>;
 pub struct EditGroup {
     draft: Mutex<Option<(Draft, DraftWriter)>>,
     is_dissolved: AtomicBool,
+    /// Whether a line has found none of the later lines in the file. Nor will those.
+    pub(in crate::kinds) appends: AtomicBool,
     pub(in crate::kinds) parses: Arc<ParseCache>,
 }
 
@@ -79,6 +81,13 @@ impl EditGroup {
     pub(in crate::kinds) fn content(&self) -> Option<Vec<u8>> {
         let slot = self.draft.lock().unwrap_or_else(PoisonError::into_inner);
         Some(slot.as_ref()?.0.content().unwrap_or_default().to_vec())
+    }
+
+    /// The path and the content that [`EditGroup::write`] would write.
+    pub(crate) fn changed_file(&self) -> Option<(PathBuf, Vec<u8>)> {
+        let slot = self.draft.lock().unwrap_or_else(PoisonError::into_inner);
+        let (draft, _) = slot.as_ref()?;
+        Some((draft.path.clone(), draft.content.clone()?))
     }
 
     /// Makes all edits run again alone.

@@ -4,6 +4,7 @@
 
 mod fields;
 mod pattern;
+mod placing;
 mod plan;
 mod spans;
 mod undo;
@@ -14,6 +15,8 @@ use std::sync::Arc;
 use async_trait::async_trait;
 
 pub(crate) use self::pattern::LinePattern;
+use self::placing::Placing;
+pub(crate) use self::placing::has_earlier_text;
 use self::plan::{Search, Wanted};
 use super::edit;
 use super::file::clean;
@@ -192,9 +195,10 @@ impl Resource for Line {
             wanted.other_blocks = self.other_blocks(cx);
         }
         edit::run(cx, move |cx| {
-            let plan = |old: &[u8]| wanted.plan(old).map_err(|refusal| refusal.to_string());
+            let placing = Placing::new(&wanted, &path, cx);
+            let plan = |old: &[u8]| placing.plan(old).map_err(|refusal| refusal.to_string());
             edit::content_part(&path, is_private, cx, plan, |notes, old, new| {
-                wanted.note(notes, old, new)
+                placing.note(notes, old, new)
             })
         })
         .await

@@ -46,6 +46,8 @@ pub(super) enum Search {
 pub(super) enum Position {
     Start,
     End,
+    /// Below this many lines.
+    Line(usize),
     After(LinePattern),
     Before(LinePattern),
 }
@@ -77,6 +79,26 @@ impl Splice {
     }
 }
 
+/// The text with these splices, which go from top to bottom.
+pub(super) fn spliced(body: &[u8], splices: Vec<Splice>) -> Vec<u8> {
+    let lines = lines::of(body);
+    let usual_ending = line_end::of(body);
+    let mut content = Vec::with_capacity(body.len());
+    let mut copied = 0;
+    for Splice { old, new } in splices {
+        content.extend(lines[copied..old.start].concat());
+        copied = old.end;
+        let replaced = lines[old].first().filter(|line| line.ends_with(b"\n"));
+        for line in new {
+            content.extend(line_end::missing(&content));
+            content.extend(line);
+            content.extend(replaced.map_or(usual_ending, |line| line_end::of(line)));
+        }
+    }
+    content.extend(lines[copied..].concat());
+    content
+}
+
 impl Wanted {
     /// Whether the resource is about one exact line.
     pub(super) fn is_single(&self) -> bool {
@@ -96,21 +118,7 @@ impl Wanted {
         splices.retain(|splice| !splice.is_done(&lines));
         let Some(first) = splices.first() else { return Ok(None) };
         let step = self.step(first);
-
-        let usual_ending = line_end::of(body);
-        let mut content = Vec::with_capacity(old.len());
-        let mut copied = 0;
-        for Splice { old, new } in splices {
-            content.extend(lines[copied..old.start].concat());
-            copied = old.end;
-            let replaced = lines[old].first().filter(|line| line.ends_with(b"\n"));
-            for line in new {
-                content.extend(line_end::missing(&content));
-                content.extend(line);
-                content.extend(replaced.map_or(usual_ending, |line| line_end::of(line)));
-            }
-        }
-        content.extend(lines[copied..].concat());
+        let content = spliced(body, splices);
         Ok(Some(Edit { content: [mark, &content].concat(), step }))
     }
 
@@ -163,7 +171,7 @@ impl Wanted {
         Ok(vec![self.at(place..place)])
     }
 
-    fn at(&self, old: Range<usize>) -> Splice {
+    pub(super) fn at(&self, old: Range<usize>) -> Splice {
         Splice { old, new: self.lines.iter().map(|line| line.clone().into_bytes()).collect() }
     }
 
@@ -212,6 +220,7 @@ impl Wanted {
         match &self.position {
             Position::Start => 0,
             Position::End => lines.len(),
+            Position::Line(at) => lines.len().min(*at),
             Position::After(pattern) => anchor(pattern).map_or(lines.len(), |place| place.end),
             Position::Before(pattern) => anchor(pattern).map_or(lines.len(), |place| place.start),
         }
@@ -241,7 +250,7 @@ impl Wanted {
     }
 
     /// The places at which the file has all lines of the resource in a row.
-    fn occurrences(&self, lines: &[&[u8]]) -> Vec<Range<usize>> {
+    pub(super) fn occurrences(&self, lines: &[&[u8]]) -> Vec<Range<usize>> {
         let mut found = Vec::new();
         let mut at = 0;
         while at < lines.len() {

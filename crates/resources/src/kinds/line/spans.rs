@@ -2,6 +2,8 @@
 //!
 //! The ledger has only a token for the written lines, because they may be secret.
 
+use std::ops::Range;
+
 use serde::{Deserialize, Serialize};
 
 use super::plan::Splice;
@@ -19,13 +21,16 @@ pub(super) struct Original {
 }
 
 impl Original {
+    /// Stands for lines that have replaced nothing.
+    pub(super) const NOTHING: Original = Original { at: 0, text: Bytes(Vec::new()) };
+
     pub(super) fn of(splice: &Splice, lines: &[&[u8]]) -> Self {
         Original { at: splice.old.start, text: Bytes(lines[splice.old.clone()].concat()) }
     }
 }
 
 /// Identifies consecutive lines, as `COUNT:DIGEST OF THE FIRST:DIGEST OF ALL`.
-fn span_token(lines: &[impl AsRef<[u8]>]) -> String {
+pub(super) fn span_token(lines: &[impl AsRef<[u8]>]) -> String {
     let lines = Vec::from_iter(lines.iter().map(|line| line_end::without(line.as_ref())));
     let first = digest(lines.first().copied().unwrap_or_default());
     format!("{}:{first}:{}", lines.len(), digest(lines.join(&b'\n')))
@@ -34,6 +39,31 @@ fn span_token(lines: &[impl AsRef<[u8]>]) -> String {
 /// Identifies several spans of lines.
 pub(super) fn token<'l, L: AsRef<[u8]> + 'l>(spans: impl Iterator<Item = &'l [L]>) -> String {
     Vec::from_iter(spans.map(span_token)).join(" ")
+}
+
+/// The token in the form of spans. That of a single line may be only its digest.
+pub(super) fn as_spans(token: &str) -> String {
+    if token.contains(':') { token.to_owned() } else { format!("1:{token}:{token}") }
+}
+
+/// The digest of the first line of a token.
+pub(super) fn first_digest(token: &str) -> &str {
+    token.split(':').nth(1).unwrap_or(token)
+}
+
+/// The last places of the spans of a token, from top to bottom. `None` if one is missing.
+pub(super) fn find(lines: &[&[u8]], token: &str) -> Option<Vec<Range<usize>>> {
+    let mut places = Vec::new();
+    let mut end = lines.len();
+    for span in as_spans(token).rsplit(' ') {
+        let count: usize = span.split(':').next()?.parse().ok().filter(|count| *count > 0)?;
+        let start = lines[..end].windows(count).rposition(|found| {
+            digest(line_end::without(found[0])) == first_digest(span) && span_token(found) == span
+        })?;
+        places.insert(0, start..start + count);
+        end = start;
+    }
+    Some(places)
 }
 
 /// The text with the originals in the place of the spans of `token`. `None` if one is missing.

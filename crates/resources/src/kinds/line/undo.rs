@@ -9,14 +9,14 @@ use super::plan::{Search, Wanted};
 use super::spans::{self, Original};
 use crate::gate::Risk;
 use crate::kind::VALIDATE;
-use crate::kind::fields::Reader;
+use crate::kind::fields::{Reader, text};
 use crate::kinds::account::rules;
 use crate::kinds::edit;
 use crate::kinds::lines::{self, Removed};
 use crate::kinds::setting::split_mark;
 use crate::ledger::{
     Claim, Effect, Entry, Job, Notes, PUT_BACK, Part, Passage, Profile, REMOVE, Reverted, TextUndo,
-    Undo, digest, may_restore_rules, profile_of_edit,
+    Undo, digest, may_restore_rules, profile_of_edit, removes,
 };
 use crate::machine::line_end;
 use quorate_base::ident::ResourceId;
@@ -25,7 +25,7 @@ use quorate_base::spec::Fields;
 /// The old state of a line.
 #[derive(serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
-enum Before {
+pub(super) enum Before {
     Missing,
     There,
     Removed(Vec<Removed>),
@@ -35,11 +35,32 @@ enum Before {
     /// What a pattern or a block has removed, in version 1 of this form.
     #[serde(rename = "cut-1")]
     Cut(Vec<Removed>),
+    /// Like `Missing`, after an undo has removed the lines here. In version 1 of this form.
+    #[serde(rename = "vacated-1")]
+    Vacated(Place),
+}
+
+/// Where an undo has removed the lines of a resource.
+#[derive(serde::Serialize, serde::Deserialize)]
+pub(super) struct Place {
+    /// How many lines were above them.
+    pub(super) at: usize,
+    /// The digest of the line below.
+    pub(super) next: String,
+}
+
+/// Whether the agent has added the lines of an entry, and has replaced none by them.
+pub(super) fn is_addition(entry: &Entry) -> bool {
+    match entry.before() {
+        Ok(Before::Missing | Before::Vacated(_)) => true,
+        Ok(Before::Replaced(originals)) => originals.iter().all(|it| it.text.0.is_empty()),
+        _ => false,
+    }
 }
 
 impl Wanted {
     /// The part stays the same with a new content if the resource still finds its old lines.
-    fn part(&self) -> Part {
+    pub(super) fn part(&self) -> Part {
         let content = self.lines.join("\n");
         let search = match &self.search {
             Search::Content if self.is_single() => {
@@ -105,7 +126,28 @@ impl Undo for Lines {
     }
 
     fn fields(&self) -> &'static [&'static str] {
-        &[VALIDATE]
+        &[VALIDATE, "regexp"]
+    }
+
+    fn rewrites(&self, old: &Fields, new: &Fields) -> bool {
+        let wanted = super::fields::read(&mut Reader::new(new));
+        // Another pattern may have other originals.
+        wanted.present
+            && !matches!(wanted.search, Search::Rewrite(..))
+            && !removes(old)
+            && text(old, "regexp") == text(new, "regexp")
+    }
+
+    fn is_own_text(&self, entry: &Entry) -> bool {
+        let has_pattern = entry.owner.fields.contains_key("regexp");
+        entry.claim.aspect.is_edit()
+            && !entry.written.is_empty()
+            && (is_addition(entry)
+                || (has_pattern && matches!(entry.before(), Ok(Before::Replaced(_)))))
+    }
+
+    fn outlasts_resource(&self, entry: &Entry) -> bool {
+        matches!(entry.before(), Ok(Before::Vacated(_)))
     }
 
     fn profile(&self, entry: &Entry) -> Profile {
@@ -130,12 +172,31 @@ fn undo_line(job: &Job) -> Result<Effect, String> {
     let entry = &job.entry;
     edit::undo(job, |old| {
         if !matches!(entry.before()?, Before::There) {
+            note_place(job, split_mark(old).1);
             return revert(entry, old);
         }
         let is_ours = |line: &&[u8]| entry.claim.aspect == Part::Line(digest(line.trim_ascii()));
         let line = lines::of(old).into_iter().find(is_ours).unwrap_or_default();
         Ok(Err(rules::effect_of_staying(Path::new(&entry.claim.object), line, job)))
     })
+}
+
+/// Remembers where added lines stand, so that a rollback returns them there.
+fn note_place(job: &Job, text: &[u8]) {
+    let entry = &job.entry;
+    if entry.deploy.is_none() || job.is_rollback() || !job.cx.apply || !is_addition(entry) {
+        return;
+    }
+    let lines = lines::of(text);
+    let found = entry.written.iter().rev().find_map(|token| spans::find(&lines, token)?.pop());
+    if let Some(place) = found
+        && let Some(next) = lines.get(place.end)
+    {
+        job.amend(Before::Vacated(Place {
+            at: place.start,
+            next: digest(line_end::without(next)),
+        }));
+    }
 }
 
 fn revert(entry: &Entry, text: &[u8]) -> Result<Reverted, String> {
@@ -145,19 +206,25 @@ fn revert(entry: &Entry, text: &[u8]) -> Result<Reverted, String> {
 
 /// The content without the edit, or the effect of an undo that changes nothing.
 fn undone(old: &[u8], before: &Before, entry: &Entry) -> Reverted {
-    let mut lines = lines::of(old);
+    let lines = lines::of(old);
     let is_ours = |line: &&[u8]| entry.written.contains(&digest(line_end::without(line)));
     let is_similar = |line: &&[u8]| entry.claim.aspect == Part::Line(digest(line.trim_ascii()));
-    match (before, lines.iter().position(is_ours)) {
-        // The agent has added one line. A second one comes from others.
-        (Before::Missing, Some(at)) => {
-            lines.remove(at);
-            Ok((lines.concat(), REMOVE))
+    let written = Vec::from_iter(entry.written.iter().map(|token| spans::as_spans(token)));
+    match before {
+        // The agent has added its lines once. A second copy comes from others.
+        Before::Missing | Before::Vacated(_) => {
+            match with_originals(old, &[Original::NOTHING], &written) {
+                Err(Effect::Nothing) if lines.iter().any(is_similar) => {
+                    Err(Effect::changed_by_others())
+                }
+                result => result,
+            }
         }
-        (Before::Removed(removed), None) => Ok((lines::put_back(old, removed), PUT_BACK)),
-        (Before::Missing, None) if lines.iter().any(is_similar) => Err(Effect::changed_by_others()),
-        (Before::Replaced(originals), _) => with_originals(old, originals, &entry.written),
-        (Before::Cut(removed), _) => {
+        Before::Removed(removed) if !lines.iter().any(is_ours) => {
+            Ok((lines::put_back(old, removed), PUT_BACK))
+        }
+        Before::Replaced(originals) => with_originals(old, originals, &written),
+        Before::Cut(removed) => {
             let present = BTreeSet::from_iter(lines.into_iter().map(line_end::without));
             if removed.iter().all(|line| present.contains(line_end::without(&line.text.0))) {
                 return Err(Effect::Nothing);

@@ -2,15 +2,19 @@
 //!
 //! The run of the new edit undoes the old one. The old one's step follows, and is left with the
 //! refreshes and an empty section. No other edit of the file waits for that step.
+//!
+//! The steps that only edit a file without `validate` form a batch, which shares one write.
 
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use super::{Edges, Order, Placed};
 use crate::graph::Vertex;
 use crate::kind::VALIDATE;
 use crate::kinds::validate::set_of;
-use crate::ledger::{self, Predecessors, Reason};
+use crate::ledger::{self, Batch, BatchMember, Predecessors, Reason, UNDONE_KIND};
 use crate::undo::steps::AtPath;
+use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 
 /// Whether a command with `%s` judges the changes of a resource.
@@ -71,6 +75,39 @@ impl<'a> Order<'a> {
         }
         self.add(waits);
         self.add_loose(follows);
+    }
+
+    /// Tells the steps of each file about each other. Call this when the graph has all its edges.
+    pub(super) fn form_batches(&self) {
+        let mut members: HashMap<&ResourceId, (&Arc<Batch>, BatchMember)> = HashMap::new();
+        for Placed { id, step, .. } in self.steps.values() {
+            // A step that stands aside has no fields.
+            let fields = &self.graph.vertices[id].fields;
+            if let Some(batch) = &step.batch
+                && fields.contains_key(UNDONE_KIND)
+                && !fields.contains_key(VALIDATE)
+            {
+                let (resource, entries) = (step.resource.clone(), step.entries.clone());
+                members
+                    .insert(id, (batch, BatchMember { resource, entries, after: BTreeSet::new() }));
+            }
+        }
+
+        for (from, to) in self.graph.edges.keys() {
+            let Some((batch, _)) = members.get(to) else { continue };
+            let is_inside = members.get(from).is_some_and(|(other, _)| Arc::ptr_eq(batch, other));
+            if let Some((_, member)) = members.get_mut(to).filter(|_| !is_inside) {
+                member.after.insert(from.clone());
+            }
+        }
+
+        let mut batches: HashMap<*const Batch, (&Batch, Vec<BatchMember>)> = HashMap::new();
+        for (batch, member) in members.into_values() {
+            batches.entry(Arc::as_ptr(batch)).or_insert((batch, Vec::new())).1.push(member);
+        }
+        for (batch, members) in batches.into_values() {
+            batch.members.get_or_init(|| members);
+        }
     }
 
     /// An old edit `waits` for the success of its successors, and only `follows` other new ones.

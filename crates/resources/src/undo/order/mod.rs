@@ -2,7 +2,7 @@
 //!
 //! | File | Rule |
 //! |---|---|
-//! | `edits` | a judged line or setting replaces the old one in one write |
+//! | `edits` | a judged edit replaces the old one in one write, and the undos of one file share theirs |
 //! | `way` | an old object that is in the way of a resource goes before it |
 //! | `sequence` | steps run against the order of their resources, and refresh what stays |
 //! | `waiting` | the old goes last, and a failure blocks only what it makes unsafe |
@@ -25,7 +25,7 @@ use crate::graph::{Graph, add_sets, add_unless_cyclic};
 use crate::kind;
 use crate::ledger::{
     self, Entries, Entry, Fate, Ledger, Obstacles, Predecessors, Profile, Reason, SECRET,
-    SharedOwner, Step, UNDO,
+    SharedOwner, Step, UNDO, UNDONE_KIND,
 };
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Value};
@@ -172,6 +172,7 @@ pub fn arrange(work: &Work<'_>, ledger: &Arc<Ledger>) -> Arrangement {
 
     order.let_waiting_steps_stand_aside();
     order.lift_edges_from_failures();
+    order.form_batches();
     Arrangement { graph: order.graph, replacements: order.replacements }
 }
 
@@ -187,6 +188,7 @@ impl Order<'_> {
             let returns = self.work.progress.returns.get(*resource);
             let numbers = placed.step.entries.iter().map(|n| Value::Int(n.cast_signed()));
             fields.insert("entries", Value::List(numbers.collect()));
+            fields.insert(UNDONE_KIND, Value::Str(placed.entries[0].kind.clone()));
             fields.extend(returns.map(|count| ("returns", Value::Int((*count).into()))));
             fields.extend(placed.owner.secret.then_some((SECRET, Value::Bool(true))));
             self.graph.add(placed.id.clone(), fields, Arc::new(placed.step.clone()));

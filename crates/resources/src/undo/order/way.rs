@@ -284,7 +284,9 @@ impl<'a> Order<'a> {
         let mut edges = Edges::new();
         for vertex in self.base.vertices.values() {
             let Some(path) = vertex.resource.hints().path else { continue };
-            let Some(link) = path.ancestors().skip(1).find_map(|it| links.get(it)) else {
+            // Only an edit follows a link at the end of its path.
+            let first = usize::from(vertex.resource.edit_group().is_none());
+            let Some(link) = path.ancestors().skip(first).find_map(|it| links.get(it)) else {
                 continue;
             };
             let id = id_of(&link.owner.resource);
