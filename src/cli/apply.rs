@@ -50,13 +50,13 @@ With several hosts, the command exits with the highest exit code of any host.
 
 Exit codes:
   0    success
-  1    the site has a mistake or needs --alone, an undo needs your consent,
+  1    the site has a mistake or needs --alone, a change needs your consent,
        or the ssh login failed
   2    invalid command line
   3    an agent runs on the host, the host is in a cluster, or its state has
        another host name
   4    the host did not converge within --wait
-  5    a resource, an export or a collect rule failed, or an undo is held
+  5    a resource, an export or a collect rule failed, or a change is held
   130  interrupted";
 
 /// Arguments of `apply`.

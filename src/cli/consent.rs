@@ -20,7 +20,7 @@ pub(super) struct Consent {
     ///
     /// A dry run prints the code, and so does a command that stops because it needs your consent.
     /// The code is valid only for the listed changes on the listed hosts. On a test cluster, you
-    /// can pass `all` to allow any change.
+    /// can pass `all` to allow any change but a lockout.
     #[arg(long, value_name = "CODE", overrides_with = "confirm")]
     pub(super) confirm: Option<String>,
 }

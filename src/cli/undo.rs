@@ -24,6 +24,9 @@ for your decision. For example, it waits if more than 10 resources would be undo
 label caused the removal, or if the undo would lock out the administrators. An empty role file \
 also looks like an accident, so write `resources: {}` to empty a role on purpose.
 
+The list also has the held changes of declared resources: a lockout, and a revoked access that a \
+rollback would give back. --apply makes these changes. To drop one, change the site.
+
 The list gives the reason for each undo, and includes undos that have failed or are blocked by a \
 failure. --apply does not wait for the results, so check them with `quorate events`.
 

@@ -408,3 +408,36 @@ fn hold_is_announced_beside_an_unrelated_change() {
     let plan = deploy(&cluster, "", "exec: [{name: 'true'}]", &["--dry-run"]);
     plan.says("will be held, unless this deploy gives another way to log in");
 }
+
+#[test]
+#[ignore = "needs etcd, needs root"]
+fn lockout_by_a_rollback_is_held_until_its_code_is_given() {
+    if !crate::undo::root_has_no_key() {
+        return;
+    }
+    let cluster = with_past("");
+    deploy(&cluster, "", "", &[]).exits(0);
+    deploy(&cluster, "", &FILE.replace("/f", "/g"), &[]).exits(0);
+    deploy(&cluster, "", &format!("{}, {}", FILE.replace("/f", "/g"), own_key("")), &[]).exits(0);
+
+    let held = cluster.ask(&["rollback"]).exits(6).says("would lock out root");
+    assert!(cluster.file("h1", "f").unwrap().contains(KEY));
+
+    cluster.ask(&["rollback", &advised_flag(&held)]).exits(0);
+    cluster.all_have("f", "");
+    assert!(cluster.file("h1", "g").is_some(), "the code causes no further rollback");
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn rollback_returns_a_line_to_its_place() {
+    let cluster = with_past("top\n");
+    let allow = "line: [{name: allow, file: 'HOME/f', content: allow}]";
+    deploy(&cluster, "", allow, &[]).exits(0);
+    fs::write(cluster.path("h1", "f"), "top\nallow\nforeign\n").unwrap();
+    deploy(&cluster, "", "", &[]).exits(0);
+    cluster.all_have("f", "top\nforeign\n");
+
+    cluster.ask(&["rollback"]).exits(0);
+    cluster.all_have("f", "top\nallow\nforeign\n");
+}

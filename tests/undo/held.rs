@@ -46,16 +46,13 @@ fn hold_ends_when_the_resources_return() {
 }
 
 #[test]
-fn other_graph_is_held_and_can_be_forgotten() {
+fn held_undos_can_be_forgotten() {
     let site = with(&[]);
-    apply(&site, FILE);
-    site.write("other.yaml", "language: 2\ngraph: other\n");
-    let agent = site.agent(&["yaml", "DIR/other.yaml"]);
-    agent.until(|status| status.converged);
-    let held = "held, because the graph has another name:\n  file[DIR/o/f]: delete\n";
-    assert_eq!(site.ask(&["undo"]).out, site.fill(held) + "to decide, add --apply or --forget\n");
+    apply(&site, &files(11));
+    let agent = start(&site, &removing(""));
+    site.ask(&["undo"]).says("to decide, add --apply or --forget\n");
     decide(&site, &agent, "--forget");
-    assert_eq!(names(&site), ["f"]);
+    assert_eq!(names(&site).len(), 11);
 }
 
 #[test]
@@ -71,10 +68,10 @@ fn empty_file_of_the_package_undoes_nothing() {
 }
 
 #[test]
-fn new_output_holds_the_old_line() {
+fn new_output_holds_the_old_file() {
     let site = with(&[]);
     let resources = "output: [{name: v, cmd: cat DIR/value}], \
-                     line: [{name: DIR/o/f, content: '{{ outputs.v }}'}]";
+                     file: [{name: 'DIR/o/{{ outputs.v }}', content: x}]";
     put(&site, "value", "one");
     apply(&site, resources);
     assert!(!apply(&site, resources).contains("held"));
@@ -83,7 +80,7 @@ fn new_output_holds_the_old_line() {
         &apply_and_hold(&site, resources),
         "undo held, because a fact, an export or an output has changed",
     );
-    assert_eq!(site.read("o/f").unwrap(), "one\ntwo\n");
+    assert_eq!(names(&site), ["one", "two"]);
 }
 
 #[test]

@@ -1,12 +1,101 @@
 //! Tests how `apply` and a standalone agent treat an undo that needs consent.
 
-use support::StatusExt;
+use support::{Said, StatusExt};
 
-use crate::undo::{apply, apply_command, edit, names, removing, start, with};
+use crate::undo::{
+    apply, apply_and_hold, apply_command, edit, names, put, removing, root_has_no_key, start, with,
+};
 
 const DATABASE: &str =
     "exec: [{name: db, cmd: mkdir DIR/o/db, creates: DIR/o/db, undocmd: rm -r DIR/o/db}]";
 const FILE: &str = "file: [{name: DIR/o/new, content: x}]";
+
+fn code(said: &Said) -> String {
+    let text = said.all();
+    let (_, rest) = text.split_once("--confirm ").expect("a flag");
+    rest.split_whitespace().next().expect("a code").to_owned()
+}
+
+fn pages(prefix: &str) -> String {
+    format!(
+        "file: [{{name: 'DIR/o/{prefix}{{{{ item }}}}', content: x, for_each: '{{{{ range(11) | list }}}}'}}]"
+    )
+}
+
+#[test]
+fn apply_asks_before_it_moves_many_files() {
+    let site = with(&[]);
+    apply(&site, &pages("old"));
+    edit(&site, &removing(&pages("new")));
+    let refused = apply_command(&site, &[]).exits(1).says("11 resources at once");
+    assert!(names(&site).iter().all(|name| name.starts_with("old")));
+
+    apply_command(&site, &["--confirm", &code(&refused)]).exits(0);
+    assert!(names(&site).iter().all(|name| name.starts_with("new")));
+}
+
+#[test]
+fn apply_asks_about_the_undos_that_an_agent_has_held() {
+    let site = with(&[]);
+    apply(&site, &pages("old"));
+    apply_and_hold(&site, "");
+    let refused = apply_command(&site, &[]).exits(1);
+    apply_command(&site, &["--confirm", &code(&refused)]).exits(0);
+    assert_eq!(names(&site), [""; 0]);
+}
+
+#[test]
+fn apply_asks_before_it_overwrites_what_once_has_protected() {
+    let site = with(&[]);
+    apply(&site, "file: [{name: DIR/o/f, content: x, once: true}]");
+    put(&site, "o/f", "by the application");
+    edit(&site, &removing("file: [{name: DIR/o/f, content: x}, {name: DIR/o/g, content: x}]"));
+    let refused = apply_command(&site, &[]).exits(1).says("what `once` has protected");
+    assert_eq!(names(&site), ["f"]);
+
+    apply_command(&site, &["--confirm", &code(&refused)]).exits(0);
+    assert_eq!(site.read("o/f").unwrap(), "x");
+}
+
+#[test]
+fn apply_asks_about_state_absent_only_with_confirm() {
+    let site = with(&[("f", "data")]);
+    edit(&site, "confirm: true\nresources: {file: [{name: DIR/o/f, state: absent}]}");
+    let refused = apply_command(&site, &[]).exits(1).says("deletes ");
+    assert_eq!(names(&site), ["f"]);
+    apply_command(&site, &["--confirm", &code(&refused)]).exits(0);
+    assert_eq!(names(&site), [""; 0]);
+}
+
+#[test]
+fn file_with_once_outlasts_its_resource() {
+    let site = with(&[]);
+    apply(&site, "file: [{name: DIR/o/key, content: first, once: true}]");
+    assert!(apply(&site, "").contains("may be the only copy"));
+    apply(&site, "file: [{name: DIR/o/key, content: second, once: true}]");
+    assert_eq!(site.read("o/key").unwrap(), "first");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn absent_last_key_is_held_until_its_code_is_given() {
+    if !root_has_no_key() {
+        return;
+    }
+    let key = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8g";
+    let site = with(&[("keys", &format!("{key}\n"))]);
+    let absent =
+        format!("{{name: k, user: root, file: DIR/o/keys, content: {key}, state: absent}}");
+    edit(&site, &removing(&format!("{FILE}, 'ssh:authorized_key': [{absent}]")));
+
+    let held = apply_command(&site, &["--confirm", "all"]).exits(5).says("would lock out root");
+    apply_command(&site, &["--forget-undos"]).exits(5);
+    assert_eq!(names(&site), ["keys", "new"]);
+    assert!(site.read("o/keys").unwrap().contains(key));
+
+    apply_command(&site, &["--confirm", &code(&held)]).exits(0);
+    assert_eq!(site.read("o/keys").unwrap(), "");
+}
 
 #[test]
 fn apply_changes_nothing_until_an_undocmd_is_confirmed() {
@@ -15,12 +104,11 @@ fn apply_changes_nothing_until_an_undocmd_is_confirmed() {
     edit(&site, &removing(FILE));
 
     apply_command(&site, &["--dry-run"]).exits(0).says("to undo exec[db]");
-    let refused = apply_command(&site, &[]).exits(1).all();
+    let refused = apply_command(&site, &[]).exits(1);
     apply_command(&site, &["--confirm", "0123456789ab"]).exits(1);
     assert_eq!(names(&site), ["db"]);
 
-    let code = refused.split_once("--confirm ").unwrap().1.split_whitespace().next().unwrap();
-    apply_command(&site, &["--confirm", code]).exits(0);
+    apply_command(&site, &["--confirm", &code(&refused)]).exits(0);
     assert_eq!(names(&site), ["new"]);
 }
 
