@@ -278,6 +278,10 @@ impl Agent {
         if self.settings.noop {
             return self.preview_undos().await;
         }
+        let site = Some(self.desired.source().digest());
+        if std::mem::replace(&mut self.undos.reviewed_site, site.clone()) != site {
+            self.executor.hasten_retries().await;
+        }
         self.review_undoer().await;
         self.undos.held_changes = self.executor.safeguards.guard.held().len();
     }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use super::Executor;
 use quorate_base::ident::ResourceId;
-use quorate_resources::engine::VertexId;
+use quorate_resources::engine::{Event, State, VertexId};
 use quorate_resources::kind::default_retry::{Attempt, FailureCause, Pace};
 
 /// The resources whose last run has failed.
@@ -75,14 +75,31 @@ impl Executor {
         self.allow_default_retry(vertex);
     }
 
+    /// Makes the quick retries now. Whoever changes the site may have removed their causes too, and
+    /// must not be told of a failure that is over.
+    pub(in crate::agent) async fn hasten_retries(&mut self) {
+        let failed = self.engine.in_state(State::Failed).map(|view| view.id.clone());
+        for vertex in Vec::from_iter(failed) {
+            if self.default_pace(&vertex) == Some(Pace::Quick) {
+                self.feed(Event::Touched(vertex)).await;
+            }
+        }
+    }
+
     /// Lets the engine retry a failed run, if its kind and its cause allow that.
     fn allow_default_retry(&mut self, vertex: &VertexId) {
+        if let Some(pace) = self.default_pace(vertex) {
+            self.engine.allow_default_retry(vertex, pace);
+        }
+    }
+
+    fn default_pace(&mut self, vertex: &VertexId) -> Option<Pace> {
         // A resource runs again anyway after a pause, and when its prerequisite arrives.
         if self.is_single_run
             || self.services.held.is_paused()
             || self.prerequisites.refused.contains(vertex)
         {
-            return;
+            return None;
         }
 
         let found = self.engine.vertex(vertex).filter(|found| !found.is_of_catalog());
@@ -91,8 +108,6 @@ impl Executor {
         if let Some(cause) = failure.and_then(|failure| failure.cause.as_ref()) {
             pace = pace.and(cause.pace());
         }
-        if let Some(pace) = pace {
-            self.engine.allow_default_retry(vertex, pace);
-        }
+        pace
     }
 }

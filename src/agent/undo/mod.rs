@@ -32,6 +32,8 @@ pub(super) struct Undos {
     pub(super) previewed: Option<(u64, Conditions)>,
     /// The resources whose undos the user of `quorate apply` has seen, and has confirmed.
     pub(super) confirmed: BTreeSet<String>,
+    /// The digest of the site at the last review.
+    pub(super) reviewed_site: Option<Arc<str>>,
     /// How many declared resources have a held change.
     pub(super) held_changes: usize,
 }

@@ -283,7 +283,7 @@ impl Host<'_> {
         let is_idle = matches!(event, Event::Idle(_));
         let mut effects = self.with_view(|undoer, view| undoer.step(view, draft, event));
         if let [Effect::Examine(_)] = effects[..] {
-            return self.feed(Event::Examined(BTreeSet::new()), inputs, draft);
+            return self.feed(Event::Examined(Default::default()), inputs, draft);
         }
         let Some(Effect::Save(revision)) = effects.pop() else { return };
         if !is_idle {

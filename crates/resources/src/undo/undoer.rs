@@ -26,7 +26,7 @@ use super::{
 use crate::gate::Risk;
 use crate::kind;
 use crate::ledger::{
-    Basis, Entries, Entry, Fate, Owner, Report, Revision, Settlement, UNDO, Verdict, View,
+    Basis, Entries, Entry, Fate, Report, Revision, Settlement, UNDO, Verdict, View,
 };
 use quorate_base::ident::ResourceId;
 
@@ -103,8 +103,6 @@ pub struct Undoer {
     /// Whether an operator or a rollback has made entries due since the last [`Effect::Run`]. Their
     /// steps may have run already, and left them as they were.
     repeats_steps: bool,
-    /// The steps that had failed when a new graph came, for the next [`Effect::Retry`].
-    failed_steps: BTreeSet<ResourceId>,
     /// Whether a new graph may have given an administrator another key.
     may_lift_lockout: bool,
     is_undecided: bool,
@@ -265,11 +263,6 @@ impl Undoer {
     }
 
     fn take_graph(&mut self, inputs: Inputs) {
-        // Whoever deploys again may have removed the cause, and does not want to wait for a retry.
-        let is_repeatable =
-            |id: &&ResourceId| id.kind() == UNDO && Owner::parse(id.name()).kind() != "exec";
-        self.failed_steps.extend(self.progress.failed.iter().filter(is_repeatable).cloned());
-
         self.progress.take_graph(&self.owners.graph, &inputs.owners.graph);
         self.may_lift_lockout = true;
         self.has_run_all = false;
@@ -331,7 +324,6 @@ impl Undoer {
         // A successor may have been rejected while the undo of the old object was not due yet.
         let successors = arrangement.as_ref().map(Arrangement::successors).unwrap_or_default();
         let mut retry = &successors - &self.successors;
-        retry.append(&mut self.failed_steps);
         if std::mem::take(&mut self.repeats_steps) {
             let all = arrangement.iter().flat_map(|it| it.graph.vertices.keys());
             retry.extend(all.filter(|id| id.kind() == UNDO).chain(&successors).cloned());
