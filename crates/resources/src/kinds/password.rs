@@ -4,13 +4,17 @@
 //! the resource does not need to watch the file for changes. No log, error or debug output shows
 //! the password. If a stored password cannot be read, the resource reports an error and does not
 //! replace the password.
+//!
+//! The password may be the only key to some data, so only a refresh ends it. It stays when its
+//! resource leaves, and a second file keeps the passwords of earlier lengths.
 
 use std::fmt;
 use std::io::Read;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use async_trait::async_trait;
+use serde::{Deserialize, Serialize};
 
 use crate::kind::fields::Reader;
 use crate::kind::{
@@ -36,6 +40,11 @@ const LENGTH: i64 = 64;
 
 /// The maximum allowed length of a password, in characters.
 const LENGTH_MAX: i64 = 65_535;
+
+/// The format version of [`EarlierPasswords`].
+const EARLIER_VERSION: u32 = 1;
+
+const NEW_LENGTH: &str = "password set to a new value because `length` has changed";
 
 const FIELDS: &[FieldDef] = &[
     FieldDef::int("length", "the number of characters; default: 64"),
@@ -98,6 +107,8 @@ enum Action {
     /// A new password is needed. The string is the message that reports the change, such as
     /// "password created".
     Make(&'static str),
+    /// This password has another length than the resource asks for. It is kept for later.
+    SetAside(String),
     /// The file does not contain a password.
     Damaged,
 }
@@ -110,9 +121,60 @@ fn plan(old: Option<&[u8]>, length: usize, refresh: bool) -> Action {
         Ok(text) if old.iter().all(|byte| ALPHABET.contains(byte)) => match refresh {
             true => Action::Make("password replaced"),
             false if text.len() == length => Action::Keep(text.to_owned()),
-            false => Action::Make("password set to a new value because `length` has changed"),
+            false => Action::SetAside(text.to_owned()),
         },
         _ => Action::Damaged,
+    }
+}
+
+/// The passwords that a resource has had since its last renewal, at most one of each length.
+#[derive(Serialize, Deserialize)]
+struct EarlierPasswords {
+    v: u32,
+    passwords: Vec<String>,
+}
+
+impl EarlierPasswords {
+    /// The file beside that of the `current` password. Version 0.10 has none.
+    fn path(current: &Path) -> PathBuf {
+        current.with_added_extension("earlier")
+    }
+
+    fn read(current: &Path) -> Result<Self, String> {
+        let path = Self::path(current);
+        let Some(file) = open(&path)? else {
+            return Ok(EarlierPasswords { v: EARLIER_VERSION, passwords: Vec::new() });
+        };
+        // The parser's error could quote a password.
+        match serde_json::from_reader::<_, Self>(std::io::BufReader::new(file)) {
+            Ok(earlier) if earlier.v == EARLIER_VERSION => Ok(earlier),
+            _ => Err(format!(
+                "cannot read the earlier passwords in {}; restore the file, or remove it to give \
+                 them up",
+                path.display()
+            )),
+        }
+    }
+
+    fn of_length(&self, length: usize) -> Option<String> {
+        self.passwords.iter().find(|password| password.len() == length).cloned()
+    }
+
+    /// Adds a password, and saves all of them.
+    fn save_with(mut self, password: String, current: &Path) -> Result<(), String> {
+        self.passwords.retain(|other| other.len() != password.len());
+        self.passwords.push(password);
+        write_state(&Self::path(current), serde_json::json!(self).to_string().as_bytes())
+    }
+
+    fn remove(current: &Path) -> Result<(), String> {
+        let path = Self::path(current);
+        match std::fs::remove_file(&path) {
+            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+                Err(format!("cannot remove {}: {}", path.display(), reason(&error)))
+            }
+            _ => Ok(()),
+        }
     }
 }
 
@@ -154,6 +216,11 @@ fn load(path: &Path, apply: bool) -> Result<Option<Vec<u8>>, String> {
     Ok(Some(bytes))
 }
 
+/// Masks a password in all output. Each length is its own owner, whose last values stay masked.
+fn hide(id: &ResourceId, password: &str) {
+    secrets::keep(&format!("{id} of length {}", password.len()), password);
+}
+
 impl Password {
     async fn old(&self, path: &Path, apply: bool) -> Result<Option<Vec<u8>>, String> {
         if self.saved {
@@ -161,6 +228,38 @@ impl Password {
             return blocking(move || load(&path, apply)).await;
         }
         Ok(self.in_memory().clone().map(String::into_bytes))
+    }
+
+    /// Replaces the `current` password with the earlier one of the right length, or with a new one.
+    async fn change_length(&self, cx: &Context, current: String) -> Result<Outcome, String> {
+        let path = state_file(&cx.state_dir, &self.id);
+        let file = path.clone();
+        let earlier = blocking(move || EarlierPasswords::read(&file)).await?;
+        let returning = earlier.of_length(self.length);
+        let words = match returning {
+            Some(_) => "password set to its earlier value because `length` has changed back",
+            None => NEW_LENGTH,
+        };
+        if !cx.apply {
+            return Ok(Outcome::WouldChange(words.to_owned()));
+        }
+
+        cx.prepare_change().await?;
+        let password = returning.map_or_else(|| make(self.length), Ok)?;
+        let kept = password.clone();
+        blocking(move || {
+            // In this order, a crash between the two writes loses neither password.
+            earlier.save_with(current, &path)?;
+            write_state(&path, kept.as_bytes())
+        })
+        .await?;
+        self.send(cx, password);
+        Ok(Outcome::Changed(words.to_owned()))
+    }
+
+    fn send(&self, cx: &Context, password: String) {
+        hide(&self.id, &password);
+        cx.outbox.put("password", Value::Str(password));
     }
 
     fn in_memory(&self) -> std::sync::MutexGuard<'_, Option<String>> {
@@ -175,8 +274,12 @@ impl Resource for Password {
     }
 
     fn recall_secrets(&self, id: &ResourceId, state_dir: &Path) {
-        if let Ok(password) = std::fs::read_to_string(state_file(state_dir, id)) {
-            secrets::keep(&id.to_string(), &password);
+        let path = state_file(state_dir, id);
+        if let Ok(earlier) = EarlierPasswords::read(&path) {
+            earlier.passwords.iter().for_each(|password| hide(id, password));
+        }
+        if let Ok(password) = std::fs::read_to_string(path) {
+            hide(id, &password);
         }
     }
 
@@ -191,11 +294,14 @@ impl Resource for Password {
         let old = self.old(&path, cx.apply).await?;
         let words = match plan(old.as_deref(), self.length, cx.refresh) {
             Action::Keep(password) => {
-                secrets::keep(&self.id.to_string(), &password);
-                cx.outbox.put("password", Value::Str(password));
+                self.send(cx, password);
                 return Ok(Outcome::Unchanged);
             }
             Action::Make(words) => words,
+            Action::SetAside(current) if self.saved => {
+                return self.change_length(cx, current).await;
+            }
+            Action::SetAside(_) => NEW_LENGTH,
             Action::Damaged => {
                 let path = path.display();
                 return Err(format!(
@@ -211,12 +317,16 @@ impl Resource for Password {
         let password = make(self.length)?;
         if self.saved {
             let kept = password.clone();
-            blocking(move || write_state(&path, kept.as_bytes())).await?;
+            blocking(move || {
+                // A renewal ends the passwords of all lengths. The write also syncs this removal.
+                EarlierPasswords::remove(&path)?;
+                write_state(&path, kept.as_bytes())
+            })
+            .await?;
         } else {
             *self.in_memory() = Some(password.clone());
         }
-        secrets::keep(&self.id.to_string(), &password);
-        cx.outbox.put("password", Value::Str(password));
+        self.send(cx, password);
         Ok(Outcome::Changed(words.to_owned()))
     }
 }
@@ -263,6 +373,67 @@ mod tests {
         assert_eq!(fs::metadata(&file).unwrap().mode() & 0o7777, 0o600);
         changed(password(21, true).run(&cx).await);
         assert_eq!(sent(&cx).unwrap().len(), 21);
+    }
+
+    /// The password that a new resource of this length sends.
+    async fn of_length(length: i64, cx: &Context) -> String {
+        password(length, true).run(cx).await.unwrap();
+        sent(cx).unwrap()
+    }
+
+    #[tokio::test]
+    async fn old_length_brings_the_old_password_back() {
+        let dir = tempfile::tempdir().unwrap();
+        let cx = cx_in(&dir);
+        let mut first = Vec::new();
+        for length in [20, 30, 40] {
+            first.push(of_length(length, &cx).await);
+        }
+        for at in [0, 2, 1, 0] {
+            assert_eq!(of_length([20, 30, 40][at], &cx).await, first[at]);
+        }
+        for file in fs::read_dir(dir.path().join("kinds/password")).unwrap() {
+            assert_eq!(file.unwrap().metadata().unwrap().mode() & 0o7777, 0o600);
+        }
+    }
+
+    #[tokio::test]
+    async fn refresh_ends_the_passwords_of_all_lengths() {
+        let dir = tempfile::tempdir().unwrap();
+        let cx = cx_in(&dir);
+        let short = of_length(20, &cx).await;
+        let long = of_length(30, &cx).await;
+        let renewed = of_length(30, &Context { refresh: true, ..cx.clone() }).await;
+        assert_ne!(renewed, long);
+        assert_ne!(of_length(20, &cx).await, short);
+        assert_eq!(of_length(30, &cx).await, renewed);
+    }
+
+    #[tokio::test]
+    async fn stored_earlier_passwords_are_masked_and_return() {
+        let dir = tempfile::tempdir().unwrap();
+        let id = ResourceId::new("password", "p");
+        let file = state_file(dir.path(), &id);
+        let stored = include_bytes!("../../../../tests/compat/passwords-1.json");
+        write_state(&file, b"Current7password").unwrap();
+        write_state(&EarlierPasswords::path(&file), stored).unwrap();
+
+        password(16, true).recall_secrets(&id, dir.path());
+        assert_eq!(secrets::hide("Earlier7password7of7more"), secrets::HIDDEN);
+        assert_eq!(of_length(12, &cx_in(&dir)).await, "Earlier7word");
+        assert_eq!(of_length(16, &cx_in(&dir)).await, "Current7password");
+    }
+
+    #[tokio::test]
+    async fn damaged_earlier_passwords_stop_only_a_new_length() {
+        let dir = tempfile::tempdir().unwrap();
+        let cx = cx_in(&dir);
+        let first = of_length(20, &cx).await;
+        let file = state_file(dir.path(), &ResourceId::new("password", "p"));
+        write_state(&EarlierPasswords::path(&file), br#"{"v":"Damaged7word"}"#).unwrap();
+        let error = password(30, true).run(&cx).await.unwrap_err();
+        assert!(error.contains("restore the file") && !error.contains("Damaged"), "{error}");
+        assert_eq!(of_length(20, &cx).await, first);
     }
 
     #[tokio::test]
