@@ -11,7 +11,7 @@ use support::{PROGRAM, Said};
 
 use crate::deploy::cluster::{Cluster, put, records};
 
-/// Stops h3, and leaves the report that an agent of version 0.9 would have written.
+/// Stops h3, and leaves the report that an agent of the previous generation would have written.
 fn with_old_offline_host() -> Cluster {
     let mut cluster = Cluster::before_second_deploy();
     cluster.stop("h3");

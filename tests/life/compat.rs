@@ -42,6 +42,8 @@ const WITH_PROBE: &str = "2e079b1.tar.xz";
 const WITH_SERVICE: &str = "d5265ac.tar.xz";
 /// Version 0.9, whose ledger has the digest of its graph. It has a service and a client too.
 const WITH_SETTLED_LEDGER: &str = "b3ead81.tar.xz";
+/// Version 0.10, whose deploys have the generation 2. It has a service and a client too.
+const OF_GENERATION_2: &str = "40e1b4f.tar.xz";
 
 fn unpack(archive: &str) -> Site {
     let site = Site::new();
@@ -253,6 +255,7 @@ fn service_of_released_version_restarts_only_for_a_change() {
     }
     restart_only_for_a_rollback(WITH_SERVICE);
     restart_only_for_a_rollback(WITH_SETTLED_LEDGER);
+    restart_only_for_a_rollback(OF_GENERATION_2);
 }
 
 #[test]
@@ -262,6 +265,7 @@ fn settled_ledger_of_released_version_opens_and_undoes() {
         return support::skip("some tests need xz");
     }
     open_and_undo(WITH_SETTLED_LEDGER).stop();
+    open_and_undo(OF_GENERATION_2).stop();
 }
 
 fn restart_only_for_a_rollback(archive: &str) {
@@ -332,6 +336,7 @@ fn saved_exports_of_released_client_open_without_the_store() {
     write_list_from_saved_exports(WITH_PROBE);
     write_list_from_saved_exports(WITH_SERVICE);
     write_list_from_saved_exports(WITH_SETTLED_LEDGER);
+    write_list_from_saved_exports(OF_GENERATION_2);
 }
 
 fn write_list_from_saved_exports(archive: &str) {
@@ -386,7 +391,7 @@ fn released_flags_parse_and_keep_their_meaning() {
     if !has_xz() {
         return support::skip("some tests need xz");
     }
-    let help = unpack(WITH_SETTLED_LEDGER).read("out/help.txt").expect("the stored help");
+    let help = unpack(OF_GENERATION_2).read("out/help.txt").expect("the stored help");
     let mut commands = BTreeMap::new();
     for section in help.split("## quorate").skip(1) {
         let (command, text) = section.split_once('\n').expect("a heading");

@@ -5,7 +5,7 @@
 
 /// The generation of this program. Raise it in a release whose agents apply a site differently, or
 /// take new kinds, fields or jobs.
-pub const GENERATION: u32 = 2;
+pub const GENERATION: u32 = 3;
 
 /// The generation of version 0.9, which publishes no number.
 pub(crate) fn first() -> u32 {

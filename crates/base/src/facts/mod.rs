@@ -38,11 +38,6 @@ pub const NEWEST_LANGUAGE: u32 = 3;
 
 /// The format version of a [`FactsRecord`].
 const VERSION: u64 = 1;
-/// A command of generation 1 refuses a rollback or an upgrade unless the record lists these. Delete
-/// the list with generation 3, and never add to it.
-const FEATURES_OF_GENERATION_1: &str = "undo,jobs,puppet,mcl,removal,defaults,secret-values,\
-    consent,tasks,block,health,force,drain,units,confirm,headers,spellings,single-items,file.once,\
-    probe.cmd,secrets: MAP,template: {{ NAME }},user.once";
 /// The size limit of an encoded [`FactsRecord`].
 const RECORD_MAX: usize = 4096;
 /// The size limit of the facts as JSON. The rest is for the other keys of the record.
@@ -149,10 +144,7 @@ impl FactsRecord {
     /// Encodes the record. Equal records give equal bytes.
     pub fn encode(&self) -> Vec<u8> {
         let facts = self.facts.to_json();
-        let abilities = Vec::from_iter(FEATURES_OF_GENERATION_1.split(','));
-        let json = json!({
-            "abilities": abilities, "facts": facts, "language": self.language, "v": VERSION,
-        });
+        let json = json!({"facts": facts, "language": self.language, "v": VERSION});
         json.to_string().into_bytes()
     }
 

@@ -586,7 +586,7 @@ mod tests {
     #[test]
     fn record_in_a_newer_format_stops_commands_and_not_hosts() {
         let newer =
-            Entry { key: record::key(2), value: br#"{"v":3}"#.to_vec(), revision: 1, lease: None };
+            Entry { key: record::key(2), value: br#"{"v":4}"#.to_vec(), revision: 1, lease: None };
         let mut all = deploys(&[("a", &[], false)]);
         all.change(&Change::Put(newer));
         assert_eq!(all.submit("b", None, None), Err(Refused::NewFormat(2)));

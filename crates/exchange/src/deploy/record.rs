@@ -116,6 +116,10 @@ pub struct Checkout {
     /// The first line of the commit's message. Records of older versions lack it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subject: Option<String>,
+    /// The commit's author date, in seconds since 1970, which an amend or a rebase keeps. Records
+    /// before generation 3 lack it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub authored: Option<u64>,
 }
 
 impl Checkout {
@@ -311,10 +315,16 @@ mod tests {
     }
 
     #[test]
+    fn stored_record_of_generation_3_opens_whole() {
+        let stored = include_bytes!("../../../../tests/compat/deploy-3.json");
+        assert_eq!(DeployRecord::decode(stored).unwrap().encode(), stored.trim_ascii());
+    }
+
+    #[test]
     fn record_of_another_format_is_not_read() {
         let record = DeployRecord::new("ab", 7, 1, "ann@h1", 5);
         assert_eq!(DeployRecord::decode(&record.encode()), Some(record));
-        let newer = br#"{"v":3,"sha256":"ab","size":7,"by":"ann@h1","at":5}"#;
+        let newer = br#"{"v":4,"sha256":"ab","size":7,"by":"ann@h1","at":5}"#;
         assert_eq!(DeployRecord::decode(newer), None);
         let least = br#"{"v":1,"sha256":"ab","size":7,"by":"ann@h1","at":5,"later":true}"#;
         assert!(DeployRecord::decode(least).is_some(), "unknown keys are for later versions");
