@@ -138,11 +138,38 @@ fn deployed_commit_is_reverted_only_with_consent() {
     git(&cluster, &["checkout", "HEAD~2"]);
     cluster.deploy(&["--on", "h1"]).exits(0);
     let refused = cluster.deploy(&[]).exits(1).says("\"Second\" on h2\n").says("`git pull`");
+    let refused = refused.says("your files lack its changes to site.yaml;");
     cluster.deploy(&[&advised_flag(&refused)]).exits(0);
 
     commit("Broken again", "false 2");
     cluster.deploy(&[]).exits(6).says("run `quorate deploy rollback --from 5`");
     cluster.ask(&["rollback", "--from", "5"]).exits(0);
+}
+
+#[test]
+#[ignore = "needs etcd, needs git"]
+fn commit_after_a_squash_merge_needs_no_confirmation() {
+    if Command::new("git").arg("--version").output().is_err() {
+        return support::skip("this test needs `git`");
+    }
+    let cluster = pair();
+    let commit = |command: &str| {
+        site(&cluster, &format!("resources: {{exec: [{{name: '{command}'}}]}}\n"));
+        git(&cluster, &["init", "-b", "main"]);
+        git(&cluster, &["add", "."]);
+        git(&cluster, &["commit", "-m", command]);
+    };
+    commit("true 1");
+    cluster.deploy(&[]).exits(0);
+    git(&cluster, &["switch", "-c", "try"]);
+    commit("true 2");
+    cluster.deploy(&[]).exits(0);
+
+    git(&cluster, &["switch", "main"]);
+    git(&cluster, &["merge", "--squash", "try"]);
+    git(&cluster, &["commit", "-m", "Squashed"]);
+    commit("true 3");
+    cluster.deploy(&[]).exits(0).says("deploy 3  stored");
 }
 
 #[test]

@@ -288,7 +288,7 @@ pub(crate) async fn check(
     checked.keep_permitted_moves(store).await;
     checked.note_returning_access(store, known, &switches).await?;
     if let Some((_, source)) = change.new {
-        checked.note_reverted_commits(known, source, &change, &switches);
+        checked.note_reverted_commits(store, known, source, &change, &switches).await?;
     }
     if let Some((id, _)) = change.new.filter(|_| !checked.undone.is_empty()) {
         let before = |host: &HostName| deploys.get(&switches[host].before?);

@@ -11,7 +11,7 @@ use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
 use self::git::Tracked;
-pub(crate) use self::git::{checkout, lacks};
+pub(crate) use self::git::{FileVersion, GitHistory, Since, checkout};
 use self::walk::{Entry, Listing};
 use crate::fleet::CommandError;
 use crate::fleet::connection::portable;
@@ -26,6 +26,11 @@ use quorate_site::expand;
 
 /// How many paths one message names. Nobody reads more.
 const NAMED_MAX: usize = 200;
+
+/// A word of this length counts as a line of a key. Most programs write 64 characters or more.
+const KEY_LINE_MIN: usize = 40;
+/// The lines that can stand between the first line of a key and its data.
+const KEY_HEADERS: [&str; 4] = ["Proc-Type:", "DEK-Info:", "Version:", "Comment:"];
 
 /// The files to deploy.
 pub(crate) struct Source {
@@ -56,11 +61,30 @@ fn has_age_key(bytes: &[u8]) -> bool {
 /// Whether a file has a login, or a private key in PEM or in OpenPGP's armour.
 fn has_login_or_key(bytes: &[u8]) -> bool {
     let is_key = |block: &str| {
-        let (label, _) = block.split_once("-----").unwrap_or_default();
-        label.ends_with("PRIVATE KEY") || label == "PGP PRIVATE KEY BLOCK"
+        let (label, rest) = block.split_once("-----").unwrap_or_default();
+        let is_private = label.ends_with("PRIVATE KEY") || label == "PGP PRIVATE KEY BLOCK";
+        is_private && has_key_data(rest)
     };
     let text = quorate_base::text::decode(bytes).unwrap_or_default();
     portable::is_in(&text) || text.split("-----BEGIN ").skip(1).any(is_key)
+}
+
+/// Whether the text after a key's first line has its Base64. Documentation quotes only that line.
+fn has_key_data(rest: &str) -> bool {
+    let (body, after) = rest.split_once("-----").unwrap_or((rest, ""));
+    // A string in JSON or in a program escapes its line ends.
+    let body = body.replace("\\n", "\n").replace("\\r", "\n");
+    let is_base64 = |letter: char| letter.is_ascii_alphanumeric() || "+/=".contains(letter);
+    let is_data = |word: &str| word.len() >= KEY_LINE_MIN;
+    if after.starts_with("END ") {
+        // Headers may come first, and a script may wrap each line in a command.
+        return body.split(|letter| !is_base64(letter)).any(is_data);
+    }
+    // A key that has lost its last line is still a secret.
+    let is_header = |line: &&str| KEY_HEADERS.iter().any(|name| line.trim().starts_with(name));
+    let lines = body.lines().filter(|line| !is_header(line));
+    let mut words = lines.flat_map(|line| line.split(|letter| !is_base64(letter)));
+    words.find(|word| !word.is_empty()).is_some_and(is_data)
 }
 
 impl Source {

@@ -195,3 +195,24 @@ fn modules_of_puppet_stay_without_their_tests() {
     assert_eq!(paths.unwrap(), "puppet/modules/m/manifests/init.pp site.yaml");
     assert!(!notes.contains("warning"), "{notes}");
 }
+
+#[test]
+fn private_key_needs_more_than_its_first_line() {
+    for (text, is_key) in [
+        ("BEGIN\nDATA\nEND\n", true),
+        ("key: |\r\n  BEGIN\r\n  DATA\r\n  END\r\n", true),
+        (r#"{"key": "BEGIN\nDATA\nEND\n"}"#, true),
+        ("echo 'BEGIN' >key\necho 'DATA' >>key\necho 'END' >>key\n", true),
+        ("BEGIN\nProc-Type: 4,ENCRYPTED\nDEK-Info: AES-128-CBC,0A\n\nDATA\n", true),
+        ("It starts with `BEGIN`.\n\nBEGIN\nDATA\n", true),
+        ("BEGIN\n", false),
+        ("BEGIN\n...\nEND\n", false),
+        ("It starts with `BEGIN`. The public key is `ssh-ed25519 DATA`.\n", false),
+    ] {
+        let text = text
+            .replace("BEGIN", "-----BEGIN OPENSSH PRIVATE KEY-----")
+            .replace("END", "-----END OPENSSH PRIVATE KEY-----")
+            .replace("DATA", &"b3Bl".repeat(16));
+        assert_eq!(has_login_or_key(text.as_bytes()), is_key, "{text}");
+    }
+}
