@@ -6,7 +6,8 @@
 
 use std::fs;
 
-use support::{Status, StatusExt};
+use serde_json::{Value, json};
+use support::{Status, StatusExt, wait_for};
 
 use crate::deploy::cluster::Cluster;
 
@@ -71,4 +72,79 @@ fn slow_resource_causes_no_return() {
     cluster.also_runs(&[("h2", "sleep 5")]);
     cluster.deploy(&["--return-after", "2"]).exits(0);
     cluster.all_have("motd", "two");
+}
+
+/// Gives h2 a second deploy with these commands. Each creates the file of its name, and then waits
+/// for the file `NAME.go`.
+fn try_commands(return_after: &str, commands: &[(&str, &str)]) -> Cluster {
+    let cluster = Cluster::before_second_deploy();
+    let mut text = format!("language: 3\n{}  exec:\n", cluster.managing(&["motd"]));
+    for (name, fields) in commands {
+        let file = format!("OUT/h2/{name}");
+        text += &format!(
+            "  - {{name: {name}, shell: /bin/sh, creates: {file}, {fields}, cmd: 'touch {file}; \
+             while test -d OUT -a ! -e {file}.go; do sleep 0.05; done'}}\n"
+        );
+    }
+    cluster.write("site.yaml", &text);
+    cluster.deploy(&["--on", "h2", "--return-after", return_after, "--wait", "0"]).exits(6);
+    cluster
+}
+
+fn let_finish(cluster: &Cluster, command: &str) {
+    cluster.gets("h2", command, "");
+    fs::write(cluster.path("h2", &format!("{command}.go")), "").expect("a file");
+}
+
+/// The suspects that h2 has saved for its second deploy.
+fn saved_suspects(cluster: &Cluster) -> Value {
+    let text = fs::read(cluster.host("h2").state().join("deploy/suspects.json")).expect("a file");
+    serde_json::from_slice::<Value>(&text).expect("JSON")["deploys"][1]["suspects"].take()
+}
+
+// tier: quick
+#[test]
+#[ignore = "needs etcd"]
+fn only_the_command_that_loses_the_store_is_a_suspect() {
+    let mut cluster = try_commands(
+        "6",
+        &[
+            ("early", "undocmd: rm OUT/h2/early"),
+            ("wall", "undocmd: rm OUT/h2/wall, after: 'exec[early]'"),
+            ("late", "undocmd: rm OUT/h2/late, after: 'exec[wall]'"),
+        ],
+    );
+    let_finish(&cluster, "early");
+    cluster.gets("h2", "wall", "");
+    cluster.kill("h1");
+    let_finish(&cluster, "wall");
+    let_finish(&cluster, "late");
+
+    wait_for("the undo", || cluster.file("h2", "wall").is_none().then_some(()));
+    assert_eq!(saved_suspects(&cluster), json!(["exec[wall]"]));
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn cause_of_a_refresh_stays_a_suspect_after_a_kill() {
+    let mut cluster = try_commands(
+        "600",
+        &[
+            ("db", "undocmd: rm OUT/h2/db"),
+            ("rule", "undocmd: rm OUT/h2/rule, after: 'exec[db]', notify: 'exec[load]'"),
+            ("load", "refreshonly: true, notify: 'exec[reload]'"),
+            ("reload", "refreshonly: true"),
+        ],
+    );
+    for command in ["db", "rule", "load"] {
+        let_finish(&cluster, command);
+    }
+    cluster.gets("h2", "reload", "");
+    cluster.kill("h1");
+    cluster.kill("h2");
+    let_finish(&cluster, "reload");
+
+    cluster.start(&["h2"]);
+    wait_for("the undo", || cluster.file("h2", "rule").is_none().then_some(()));
+    assert_eq!(saved_suspects(&cluster), json!(["exec[rule]"]));
 }

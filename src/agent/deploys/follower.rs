@@ -15,14 +15,15 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use super::reader::{DeployTrouble, Reader};
-use super::selection::{Choice, PostponedDeploy, Selection, UndoneDeploy};
+use super::selection::{Choice, PostponedDeploy, Selection, UndoneDeploy, is_newer};
 use super::trial::Contact;
-use super::{Activity, DeployEvent, InForce, Prepared, record, trial};
+use super::{Activity, DeployEvent, InForce, Prepared, StoreChecks, record, trial};
 use quorate_base::deadline::until;
 use quorate_base::events::Action;
 use quorate_base::store::Change;
 use quorate_base::store::follow::{FollowEvent, follow};
 use quorate_base::store::retry::Backoff;
+use quorate_base::task;
 use quorate_cluster::runtime::fault;
 use quorate_cluster::{ClusterStatus, Role};
 use quorate_exchange::deploy::{self, DeployRecord, Deploys, RunningDeploy, consent};
@@ -40,6 +41,7 @@ const CUT_OFF: &str = "the host lost contact with the cluster, and reverted to t
 
 pub(super) struct Follower {
     pub(super) reader: Reader,
+    pub(super) checks: StoreChecks,
     pub(super) events: mpsc::Sender<DeployEvent>,
     /// The graph that the agent runs.
     pub(super) in_force: watch::Receiver<InForce>,
@@ -117,6 +119,10 @@ impl Follower {
         };
         let (store, host) = (self.reader.store.clone(), self.reader.host.clone());
         let contact = Contact { store, host, cluster: cluster.clone() };
+        let asking = {
+            let (checks, contact) = (self.checks.clone(), contact.clone());
+            task::spawn(async move { checks.ask_on_request(contact).await })
+        };
         while !self.events.is_closed() {
             tokio::select! {
                 // The order of the branches matters. Suppose the agent switches from deploy 4 to
@@ -124,7 +130,7 @@ impl Follower {
                 // because it cancels that trial. Otherwise, deploy 5 would be saved or abandoned
                 // based on the result for deploy 4.
                 biased;
-                Ok(()) = self.in_force.changed() => self.graph_changed(&mut state, &contact).await,
+                Ok(()) = self.in_force.changed() => self.graph_changed(&mut state).await,
                 Ok(()) = self.accepted.changed() => state.selection.accept_store(),
                 Ok(()) = self.pause.changed() => state.is_resuming = self.pause.borrow().is_none(),
                 loaded = finished(&mut state.loading) => self.loaded(&mut state, loaded).await,
@@ -147,7 +153,7 @@ impl Follower {
                     self.reader.save(move |disk| disk.clean(running.as_ref())).await;
                 }
                 event = events.recv() => match event {
-                    None => return,
+                    None => break,
                     Some(FollowEvent::Reset(all)) => {
                         state.selection.replace(Deploys::new(&all.entries));
                     }
@@ -181,6 +187,7 @@ impl Follower {
                 self.postponed.send_replace(postponed);
             }
         }
+        asking.abort();
     }
 
     async fn remember_rollbacks(&self, state: &mut FollowerState) {
@@ -255,6 +262,13 @@ impl Follower {
         let record = state.selection.record(prepared.deploy.as_ref());
         prepared.step = record.and_then(|record| record.step.zip(record.steps));
         if let Ok((file, _)) = &mut prepared.loaded {
+            // The first resources run before this task hears that the agent has switched.
+            let saved = self.saved.borrow().clone();
+            if let Some(new) = prepared.deploy.as_ref().filter(|new| is_newer(new, saved.as_ref()))
+            {
+                self.checks.begin_trial(new, record.and_then(DeployRecord::return_limit));
+            }
+            state.selection.suspects = self.checks.lists();
             file.history =
                 Arc::new(state.selection.history(&self.reader.host, prepared.deploy.as_ref()));
         }
@@ -265,12 +279,14 @@ impl Follower {
         }
         // Sending fails only if the agent has ended. In that case, this task's loop ends too.
         drop(self.events.send(DeployEvent::Prepared(Box::new(prepared))).await);
+        // Only a run with an `undocmd` waits for this write.
+        self.checks.save().await;
     }
 
     /// Handles the agent's switch to another deploy. Starts a trial, which checks that the host
     /// still reaches its cluster. A deploy that needs no trial is saved to the state directory
     /// immediately.
-    async fn graph_changed(&mut self, state: &mut FollowerState, contact: &Contact) {
+    async fn graph_changed(&mut self, state: &mut FollowerState) {
         let InForce::Deploy(deploy, inputs) = self.in_force.borrow_and_update().clone() else {
             // The agent has no graph, because it rejected the first deploy after startup. The state
             // directory may hold a deploy from before the restart. Fall back to that deploy now.
@@ -283,7 +299,7 @@ impl Follower {
         let saved = self.saved.borrow().clone();
         let limit = state.selection.trial_limit(saved.as_ref());
         state.trial = deploy.zip(limit).map(|(deploy, limit)| {
-            trial::passes(contact.clone(), deploy, self.activity.clone(), limit).boxed()
+            trial::passes(self.checks.clone(), deploy, self.activity.clone(), limit).boxed()
         });
         if state.trial.is_none() {
             self.save(state).await;
@@ -296,6 +312,9 @@ impl Follower {
     async fn save(&self, state: &mut FollowerState) {
         let (deploy, inputs) = (state.selection.running.clone(), state.inputs.clone());
         state.clean.get_or_insert_with(|| Instant::now() + CLEAN_DELAY);
+        if let Some(deploy) = &deploy {
+            self.checks.pass_trial(deploy.id).await;
+        }
         self.reader.save(move |disk| disk.record(deploy.as_ref(), &inputs)).await;
         fault::point("deploy-recorded");
         self.saved.send_replace(state.selection.running.clone());
@@ -308,6 +327,7 @@ impl Follower {
         let Some(deploy) = state.selection.running.clone() else { return };
         let (id, saved) = (deploy.id, self.saved.borrow().clone());
         let limit = state.selection.trial_limit(saved.as_ref()).unwrap_or_default();
+        self.checks.fail_trial().await;
         let previous = match saved {
             Some(_) => self.reader.stored(saved).await,
             None => self.reader.load(None, None).await.ok(),

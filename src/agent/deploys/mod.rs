@@ -8,6 +8,8 @@ mod lines;
 mod reader;
 pub mod selection;
 pub(crate) mod storage;
+mod store_checks;
+mod suspects;
 mod trial;
 
 use std::collections::BTreeSet;
@@ -21,6 +23,7 @@ use self::follower::Follower;
 use self::reader::{DeployTrouble, Reader};
 use self::selection::PostponedDeploy;
 use self::storage::Storage;
+pub(super) use self::store_checks::{RunChecks, StoreChecks};
 use super::graph_file::read::{FileRefused, ParsedFile};
 use super::settings::{Input, Settings};
 use quorate_base::events::{Action, Event, Kind, journal};
@@ -150,6 +153,7 @@ pub(super) struct DeployFollower {
     /// The last deploy that the agent tried to apply.
     tried: Option<Tried>,
     pub(super) reader: Reader,
+    pub(super) checks: StoreChecks,
 }
 
 impl DeployFollower {
@@ -185,7 +189,9 @@ impl DeployFollower {
         let (troubles, trouble) = watch::channel(None);
         let postponed = watch::Sender::default();
         let withdrawn = watch::Sender::default();
+        let checks = StoreChecks::recall(reader.storage.clone());
         let follower = Follower {
+            checks: checks.clone(),
             withdrawn: withdrawn.clone(),
             postponed: postponed.clone(),
             trouble: troubles,
@@ -213,6 +219,7 @@ impl DeployFollower {
             rejected,
             tried,
             reader,
+            checks,
         })
     }
 

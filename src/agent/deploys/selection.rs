@@ -1,10 +1,11 @@
 //! Decides which deploy a host loads, and whether it gets a trial. This file is pure.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::suspects::SuspectList;
 use quorate_base::ident::HostName;
 use quorate_exchange::deploy::{DeployRecord, Deploys, Next, RunningDeploy, consent};
 use quorate_protocol::verdict::{WaitCause, WaitReason};
@@ -43,6 +44,8 @@ pub struct Selection {
     pub abandoned: Vec<RunningDeploy>,
     /// The host's first deploy, if the last agent has stopped during its trial.
     pub first_on_trial: Option<RunningDeploy>,
+    /// The resources that may have cut this host off, for each deploy that it has tried.
+    pub suspects: Vec<SuspectList>,
     /// The deploys whose `undocmd`s no longer count as seen, because of a rollback.
     pub revoked: Vec<RunningDeploy>,
     /// The deploys that were rolled back, the newest last. A backup may still have them as active.
@@ -181,7 +184,7 @@ impl Selection {
     /// The time within which the store must answer after the running deploy. Only a deploy that is
     /// newer than the saved one gets a trial, because a failed trial must not undo a rollback.
     pub fn trial_limit(&self, saved: Option<&RunningDeploy>) -> Option<Duration> {
-        let newer = self.running.as_ref().filter(|new| saved.is_none_or(|old| new.id > old.id));
+        let newer = self.running.as_ref().filter(|new| is_newer(new, saved));
         self.record(newer)?.return_limit()
     }
 
@@ -198,8 +201,8 @@ impl Selection {
             rolled_back: self.rolled_back_deploys(),
             failed: self.failed_deploys(),
             abandoned: self.cut_off_by().collect(),
-            suspects: Default::default(),
             confirmed: BTreeSet::new(),
+            suspects: self.suspects_for(deploy),
             notices: Some(notices.unwrap_or_default()),
             is_fallback: self.known.is_none(),
             allowed: self.record(deploy).and_then(|record| record.allow_undo).unwrap_or_default(),
@@ -266,10 +269,26 @@ impl Selection {
         self.abandoned.iter().chain(first).map(|it| Deploy::new(it.id, &it.sha256))
     }
 
+    /// The suspects of the deploys that the host has left for `running` without its store.
+    fn suspects_for(&self, running: Option<&RunningDeploy>) -> BTreeMap<Deploy, BTreeSet<String>> {
+        let mut all = BTreeMap::new();
+        for SuspectList { deploy, suspects } in &self.suspects {
+            let was_on_trial = self.known.is_none() && is_newer(deploy, running);
+            if was_on_trial || self.abandoned.contains(deploy) {
+                all.insert(Deploy::new(deploy.id, &deploy.sha256), suspects.clone());
+            }
+        }
+        all
+    }
+
     /// Whether the store would give the host a deploy whose rollback it has forgotten.
     fn revives(&self, (id, record): (u64, &DeployRecord)) -> bool {
         self.undone.contains(&UndoneDeploy::new(id, record))
     }
+}
+
+pub(super) fn is_newer(deploy: &RunningDeploy, other: Option<&RunningDeploy>) -> bool {
+    other.is_none_or(|other| deploy.id > other.id)
 }
 
 #[cfg(test)]
@@ -277,6 +296,25 @@ mod tests {
     use super::*;
     use quorate_base::store::Entry;
     use quorate_exchange::deploy::key;
+
+    #[test]
+    fn history_has_suspects_only_of_deploys_left_without_a_store() {
+        let deploy = |id| RunningDeploy { id, sha256: "ab".to_owned() };
+        let list = |id| SuspectList { deploy: deploy(id), suspects: BTreeSet::new() };
+        let mut selection = Selection {
+            abandoned: vec![deploy(1)],
+            suspects: vec![list(1), list(2), list(3)],
+            ..Selection::default()
+        };
+        let listed = |selection: &Selection| {
+            let history = selection.history(&HostName::parse("h1").unwrap(), Some(&deploy(2)));
+            Vec::from_iter(history.suspects.into_keys())
+        };
+        assert_eq!(listed(&selection), [1, 3].map(|id| Deploy::new(id, "ab")));
+
+        selection.replace(Deploys::default());
+        assert_eq!(listed(&selection), [Deploy::new(1, "ab")]);
+    }
 
     #[test]
     fn rejected_deploy_is_loaded_again_after_its_substitute() {

@@ -3,7 +3,7 @@
 //! `deploy/running.json` names the deploy that the agent runs. `deploy/ID.data` holds the data of
 //! one deploy. The running deploy and the previous deploy each have such a file.
 //! `deploy/files/ADDRESS/NAME` is an input file or directory, where ADDRESS is a hash of its name
-//! and content.
+//! and content. `deploy/suspects.json` lists the resources that may have cut the host off.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions, Permissions};
@@ -15,6 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use serde::{Deserialize, Serialize};
 
 use super::selection::UndoneDeploy;
+use super::suspects::SuspectList;
 use quorate_base::ident::HostName;
 use quorate_base::state_file::{self, Survives};
 use quorate_exchange::deploy::sealed::Sealed;
@@ -34,6 +35,10 @@ const SEALS: &str = "seals";
 const ABANDONED_MAX: usize = 50;
 /// The format version of `running.json`.
 const VERSION: u32 = 1;
+/// The file with the suspects of each deploy. Version 0.10 has none, so its deploys have no list.
+const SUSPECTS: &str = "suspects.json";
+/// The format version of that file.
+const SUSPECTS_VERSION: u32 = 1;
 
 /// The deploys that an agent keeps in its state directory.
 #[derive(Clone, Debug)]
@@ -77,6 +82,12 @@ struct Running {
     /// The highest number of the deploys that the host ran before `running`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     highest: Option<u64>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct StoredSuspects {
+    v: u32,
+    deploys: Vec<SuspectList>,
 }
 
 impl Running {
@@ -160,6 +171,29 @@ impl Storage {
 
     pub(super) fn set_undone(&self, undone: Vec<UndoneDeploy>) -> io::Result<()> {
         self.write(&Running { undone, ..self.read() })
+    }
+
+    pub(super) fn suspects(&self) -> Vec<SuspectList> {
+        let path = self.folder.join(SUSPECTS);
+        let stored = match fs::read(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Vec::new(),
+            Err(_) => None,
+            Ok(bytes) => serde_json::from_slice::<StoredSuspects>(&bytes).ok(),
+        };
+        match stored {
+            Some(StoredSuspects { v: SUSPECTS_VERSION, deploys }) => deploys,
+            _ => {
+                tracing::warn!(path = %path.display(), "cannot read the state of earlier trials");
+                Vec::new()
+            }
+        }
+    }
+
+    pub(super) fn set_suspects(&self, lists: &[SuspectList]) -> io::Result<()> {
+        let stored = StoredSuspects { v: SUSPECTS_VERSION, deploys: lists.to_vec() };
+        let text = serde_json::to_vec(&stored).map_err(io::Error::other)?;
+        self.create(&self.folder)?;
+        state_file::write(&self.folder.join(SUSPECTS), &text, Survives::PowerFailure)
     }
 
     fn write(&self, running: &Running) -> io::Result<()> {
@@ -496,6 +530,22 @@ mod tests {
         storage.record(Some(&running(1, &one)), &BTreeSet::new()).unwrap();
         assert_eq!(storage.first_on_trial(), None);
         assert_eq!(storage.revoked().len(), 1);
+    }
+
+    #[test]
+    fn stored_suspects_open_whole() {
+        let home = tempfile::tempdir().unwrap();
+        let storage = Storage::new(home.path());
+        assert_eq!(storage.suspects(), [], "version 0.10 has no such file");
+
+        let stored = include_str!("../../../tests/compat/suspects-1.json");
+        let path = home.path().join("deploy/suspects.json");
+        fs::create_dir(home.path().join(FOLDER)).unwrap();
+        fs::write(&path, stored).unwrap();
+        let lists = storage.suspects();
+        assert_eq!(lists[1].suspects, BTreeSet::from(["exec[wall]".to_owned()]));
+        storage.set_suspects(&lists).unwrap();
+        assert_eq!(fs::read_to_string(&path).unwrap(), stored.trim_end());
     }
 
     #[test]

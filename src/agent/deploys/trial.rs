@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-use super::Activity;
+use super::{Activity, StoreChecks};
 use quorate_base::ident::HostName;
 use quorate_base::store::retry::Backoff;
 use quorate_base::store::{Store, StoreError};
@@ -67,15 +67,16 @@ impl Contact {
 /// Suppose one resource breaks the network, and the next resource hangs as a result. To detect this
 /// case early, the function also probes the store at intervals while it waits.
 pub(super) async fn passes(
-    contact: Contact,
+    checks: StoreChecks,
     deploy: RunningDeploy,
     mut activity: watch::Receiver<Activity>,
     limit: Duration,
 ) -> bool {
-    let (id, idle, start) = (deploy.id, Activity::Idle(Some(deploy)), Instant::now());
+    let idle = Activity::Idle(Some(deploy));
+    let start = Instant::now();
     loop {
         let has_run = timeout(limit.min(INTERVAL), reached(&mut activity, &idle)).await.is_ok();
-        let has_answered = timeout(limit, contact.clone().answer(id)).await.is_ok();
+        let has_answered = timeout(limit, checks.answer()).await.is_ok();
         if has_run || !has_answered || start.elapsed() >= RUNS_LIMIT {
             return has_answered;
         }

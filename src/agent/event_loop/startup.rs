@@ -332,6 +332,7 @@ impl Agent {
             following,
             self.cluster.clone(),
         );
+        self.executor.trial_runs.checks = self.deploys.as_ref().map(|new| new.checks.clone());
         self.answer_questions(handover.name_claim);
     }
 }
@@ -416,7 +417,8 @@ impl RunningAgent {
             exports: tasks.exports.clone(),
             site: granted.clone(),
         });
-        let executor = Executor::new(&settings, watches, sources, surroundings, ledger);
+        let mut executor = Executor::new(&settings, watches, sources, surroundings, ledger);
+        executor.trial_runs.checks = deploys.as_ref().map(|deploys| deploys.checks.clone());
         let start = executor.clock.start_unix;
         let memory = state_files::recall(&state_dir, store.leases_expire(), start);
         let me = ThisHost { key: tasks.key.clone(), ..ThisHost::new(host.clone()) };

@@ -22,6 +22,7 @@ mod run_queue;
 pub(crate) mod runs;
 mod safeguards;
 pub(crate) mod threads;
+mod trial_runs;
 mod unrefreshed;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -43,6 +44,7 @@ use self::received::{ReceivedValues, ResourceForRun};
 use self::run_queue::QueuedRun;
 use self::runs::{RunEnd, Runs};
 use self::safeguards::Safeguards;
+use self::trial_runs::TrialRuns;
 use self::unrefreshed::{ChangeReviews, ReviewedRun};
 use super::copies::Copies;
 use super::event_loop::services::recall_services;
@@ -92,6 +94,7 @@ pub(super) struct Executor {
     pub(super) causes: Causes,
     pub(super) copies: Copies,
     pub(super) safeguards: Safeguards,
+    pub(super) trial_runs: TrialRuns,
     /// The sealed exports whose values are among the secrets of this host.
     pub(super) opened_exports: BTreeMap<Address, Arc<Export>>,
     /// Whether the agent exits once it has converged. It then makes no default retries.
@@ -263,6 +266,7 @@ impl Executor {
             copies: Copies::new(&surroundings.state_dir),
             opened_exports: BTreeMap::new(),
             safeguards: Safeguards::new(ledger),
+            trial_runs: TrialRuns::default(),
             is_single_run: settings.converged.is_some_and(|converged| converged.exit),
             surroundings,
             monitors: Monitors::new(notes.health()),
@@ -446,6 +450,7 @@ impl Executor {
             .with_copies(move || copying.copied_directories());
         self.prerequisites.mounts.expire();
         self.safeguards.take_graph(&graph);
+        self.trial_runs.take_graph(&graph);
         self.monitor_recorded_probes();
         self.services.held.take_graph(&graph);
         self.running.generation += 1;
@@ -721,6 +726,10 @@ impl Executor {
         self.failed_changes.run_starts(&vertex, &*resource);
         // The delay counts towards the timeout.
         let delay = timeout.map_or(delay, |timeout| delay.min(timeout / 4));
+        if apply && let Some(checks) = self.checks_around(&vertex.resource, run, refresh, timeout) {
+            self.runs.start_task(vertex, run, resource, context, delay, Some(checks));
+            return armed;
+        }
         match edited.filter(|_| delay.is_zero()) {
             Some(file) => self.runs.start_edit(file, is_guarded, vertex, run, resource, context),
             None => self.runs.start(vertex, run, resource, context, delay),

@@ -74,6 +74,7 @@ impl Executor {
     /// Handles the result of a run.
     pub(super) async fn run_ended(&mut self, mut ended: RunEnd) {
         let fate = self.judge_run(&mut ended);
+        self.trial_runs.end(&self.running.graph, &ended);
         if fate == RunFate::TakenBack {
             return self.take_back(ended).await;
         }

@@ -16,6 +16,7 @@ use super::edit_groups::{EditGroups, WaitingEdit};
 use super::run_queue::{READY, RunQueue};
 use super::threads::pool::Pool;
 use super::threads::relay::LoopPoll;
+use crate::agent::deploys::RunChecks;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 use quorate_base::task;
@@ -104,9 +105,9 @@ impl Runs {
         mut context: Context,
         delay: Duration,
     ) {
-        self.tokens.insert(run, context.cancel.clone());
-        let span = span(&vertex.resource, run);
         if delay.is_zero() && resource.blocks() {
+            self.tokens.insert(run, context.cancel.clone());
+            let span = span(&vertex.resource, run);
             let spare = (vertex.clone(), resource.clone(), span.clone());
             let job = move |directories: &OpenDirectories| {
                 context.directories = directories.clone();
@@ -146,16 +147,38 @@ impl Runs {
             }
             return;
         }
+        self.start_task(vertex, run, resource, context, delay, None);
+    }
+
+    /// Starts a run in a task of its own, between the `checks` of a deploy's trial.
+    pub(super) fn start_task(
+        &mut self,
+        vertex: VertexId,
+        run: RunId,
+        resource: Arc<dyn Resource>,
+        context: Context,
+        delay: Duration,
+        checks: Option<RunChecks>,
+    ) {
+        let cancel = context.cancel.clone();
+        self.tokens.insert(run, cancel.clone());
+        let span = span(&vertex.resource, run);
         let task = async move {
-            tokio::select! {
-                () = tokio::time::sleep(delay) => {}
-                () = context.cancel.cancelled() => {}
+            cancel.run_until_cancelled(tokio::time::sleep(delay)).await;
+            if let Some(checks) = &checks {
+                cancel.run_until_cancelled(checks.before()).await;
             }
-            if resource.blocks() {
+            let has_begun = !cancel.is_cancelled();
+            let ended = if resource.blocks() {
                 let run = || run_blocking(vertex, run, resource, &context);
-                return tokio::task::block_in_place(|| span.in_scope(run));
+                tokio::task::block_in_place(|| span.in_scope(run))
+            } else {
+                AsyncRun { vertex, run, resource, context, span }.run().await
+            };
+            if let Some(checks) = &checks {
+                checks.after(has_begun && ended.result != Ok(Outcome::Unchanged)).await;
             }
-            AsyncRun { vertex, run, resource, context, span }.run().await
+            ended
         };
         self.tasks.spawn(task);
     }
