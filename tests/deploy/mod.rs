@@ -10,6 +10,7 @@ mod consent;
 mod data_histories;
 mod draining;
 mod elsewhere;
+mod gate;
 mod generations;
 mod harms;
 mod hosts;
