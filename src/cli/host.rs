@@ -5,15 +5,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Subcommand;
 
+use super::consent::Consent;
 use super::flags::{Flag, Shared as _};
 use super::outcome::{CommandResult, Completed};
 use super::request::{CommandError, EXIT_CODES, document, read, request_change, table};
+use super::settings::SettingsChange;
 use super::{add, jobs, remove};
 use crate::cli::connection::Connection;
 use crate::colour::{Palette, Tone};
-use crate::stderr::tell;
+use quorate_base::ident::HostName;
 use quorate_cluster::leader::eligible::check_vote_label;
 use quorate_cluster::time;
+use quorate_exchange::exchange::Site;
 use quorate_exchange::exchange::records::record::shown;
 use quorate_exchange::exchange::requests::{Answer, HostRow, Request};
 use quorate_template::matching::Globs;
@@ -91,6 +94,9 @@ enum Verb {
         "Examples:\n  quorate host label web1 role=web zone=a  set the labels `role` and `zone`\n  \
          quorate host label web1 zone-            remove the label `zone`\n  \
          quorate host label db1 'web*' env=prod   label several hosts\n\n\
+         If a label deselects an export, the collecting hosts undo what they have made of it. The \
+         command asks for confirmation before it empties a collect rule of a deployed site, or \
+         violates the rule's `min` or `max_drop`.\n\n\
          {EXIT_CODES}"
     ))]
     Label {
@@ -99,6 +105,8 @@ enum Verb {
         /// KEY=VALUE sets a label, and KEY- removes it. You can name more hosts before the labels
         #[arg(required = true, value_name = "LABEL")]
         labels: Vec<String>,
+        #[command(flatten)]
+        consent: Consent,
         #[arg(shared = Flag::Json)]
         json: bool,
         #[command(flatten)]
@@ -113,8 +121,8 @@ enum Verb {
          expel`.\n\nThe host loses its vote, its facts are deleted, and its certificate is no \
          longer renewed. Its agent stops publishing exports and writing shared values (`kv` \
          resources) to etcd. If authentication is enabled, etcd rejects all of the host's writes. \
-         Other hosts stop collecting its exports, and delete the collected resources if the \
-         collect rule has `gone: remove`.\n\n{EXIT_CODES}"
+         Other hosts stop collecting its exports, whatever their rules expect, and a site \
+         undoes the collected resources.\n\n{EXIT_CODES}"
     ))]
     Decommission {
         /// The host
@@ -152,7 +160,9 @@ pub(super) fn run(args: &Args) -> CommandResult {
         Verb::Remove(args) => return remove::run(args),
         Verb::Reboot(args) => return jobs::reboot(args),
         Verb::Upgrade(args) => return jobs::upgrade(args),
-        Verb::Label { host, labels, json, connection } => label(connection, host, labels, *json),
+        Verb::Label { host, labels, consent, json, connection } => {
+            label(&SettingsChange { connection, consent, json: *json }, host, labels)
+        }
         Verb::Decommission { host, undo, json, connection } => {
             let request = Request::Decommission { host: host.clone(), undo: *undo };
             request_change(connection, &request, *json)
@@ -187,10 +197,9 @@ fn selected(connection: &Connection, words: &[&str]) -> Result<BTreeSet<String>,
 }
 
 fn label(
-    connection: &Connection,
+    change: &SettingsChange<'_>,
     host: &str,
     words: &[String],
-    json: bool,
 ) -> Result<String, CommandError> {
     let is_host = |word: &&String| !word.contains('=') && !word.ends_with('-');
     let (more, labels) =
@@ -213,12 +222,17 @@ fn label(
         )));
     }
     let words: Vec<&str> = [host].into_iter().chain(more.iter().map(String::as_str)).collect();
-    let mut said = String::new();
-    for host in selected(connection, &words)? {
-        let request = Request::Label { host, set: set.clone(), unset: unset.clone() };
-        said += &request_change(connection, &request, false).inspect_err(|_| tell(&said))?;
-    }
-    if json { document(&serde_json::json!({"v": 1, "said": said.trim_end()})) } else { Ok(said) }
+    let hosts = selected(change.connection, &words)?;
+    let edit = |site: &mut Site| {
+        // The agent rejects an invalid name.
+        for host in hosts.iter().filter_map(|host| HostName::parse(host).ok()) {
+            let labels = &mut site.hosts.entry(host).or_default().labels;
+            labels.extend(set.clone());
+            labels.retain(|key, _| !unset.contains(key));
+        }
+    };
+    let request = |host| Request::Label { host, set: set.clone(), unset: unset.clone() };
+    change.make(edit, hosts.iter().cloned().map(request).collect())
 }
 
 fn list(connection: &Connection, json: bool) -> Result<String, CommandError> {

@@ -59,6 +59,7 @@ mod remove;
 mod request;
 mod run;
 mod schema;
+mod settings;
 mod setup;
 mod state;
 mod status;

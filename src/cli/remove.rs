@@ -95,18 +95,18 @@ impl Args {
         consent::add_to(&mut json, harms);
         let mut preview = numbered(&steps) + &show::undone(&losses);
         if self.dry_run {
-            preview += &harm_text::all_lines(harms, Palette::stdout());
+            preview += &harm_text::loss_lines(harms, Palette::stdout());
             if harms.need_consent() {
                 preview += &format!("to make these changes, pass{}\n", consent::flag(harms));
             }
             return Ok(Completed::text(if self.json { document(&json)? } else { preview }));
         }
 
-        tell(preview + &harm_text::all_lines(harms, Palette::stderr()));
-        // The consent for the harms includes that for the removal.
+        tell(preview + &harm_text::loss_lines(harms, Palette::stderr()));
+        // A confirmation of the destructive changes includes that of the removal.
         if harms.need_consent() {
             self.consent.obtain(harms, self.yes, self.json).await?;
-        } else if !self.yes {
+        } else if !self.yes && self.consent.confirm.is_none() {
             confirm(&format!("Remove {host}?"), "nothing was changed").await?;
         }
 

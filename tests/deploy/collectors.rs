@@ -164,21 +164,29 @@ fn paused_and_offline_collectors_fail_no_step() {
 
 #[test]
 #[ignore = "needs etcd"]
-fn predicted_hold_fails_no_step() {
+fn confirmed_loss_overrules_the_guard_and_fails_no_step() {
     let site = with_key("expect: {min: 2}");
     let cluster = farm(&site);
     cluster.write("site.yaml", &site.replace("[h2, h3]", "[h3]"));
+    cluster.deploy(&STEPS).exits(1).says("shrinks");
+    cluster.deploy(&[&STEPS[..], &["--confirm", "all"]].concat()).exits(0);
+    cluster.gets("h1", "list", "h3:p80 ");
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn predicted_hold_fails_no_step() {
+    // The rule loses nothing, but expects more than it has had.
+    let site = with_key("expect: {min: 2}");
+    let cluster = farm(&site);
+    cluster.write("site.yaml", &site.replace("[h2, h3]", "[h1, h3]").replace("min: 2", "min: 3"));
     let plan = cluster.plan(&["--json"]).exits(0).says("the entries of h2 stay").json();
     assert_eq!(
         plan["guards"],
         serde_json::json!([{"host": "h1", "rule": "pool", "keeps": ["h2"]}])
     );
-    cluster
-        .deploy(&STEPS)
-        .exits(0)
-        .says("the entries of h2 stay")
-        .says("holds some back, as expected");
-    assert_eq!(loaded(&cluster), "");
+    cluster.deploy(&STEPS).exits(0).says("the entries of h2 stay");
+    cluster.gets("h1", "list", "h1:p80 h2:p80 h3:p80 ");
 }
 
 #[test]
@@ -186,6 +194,7 @@ fn predicted_hold_fails_no_step() {
 fn unpredicted_hold_stops_the_rollout() {
     // The plan counts on the export of h3, but a failure keeps it from being published.
     let site = with_key("expect: {min: 1}")
+        .replace("[h2, h3]", "[h2]")
         .replace("export: true", "export: true, after: 'exec[start]'")
         .replace("  exec:\n", "  exec:\n  - {name: start, cmd: 'test {{ me.host }} != h3'}\n");
     let cluster = Cluster::new();
@@ -193,10 +202,9 @@ fn unpredicted_hold_stops_the_rollout() {
     cluster.write("site.yaml", &site);
     cluster.deploy(&[]).exits(6);
     cluster.gets("h1", "list", "h2:p80 ");
-    cluster.write("site.yaml", &site.replace("[h2, h3]", "[h3]"));
-    cluster.deploy(&STEPS).exits(1).says("empties");
-    let confirmed = cluster.deploy(&[&STEPS[..], &["--confirm", "all"]].concat()).exits(6);
-    confirmed.says("which the plan did not predict").says("rolled back");
+    cluster.write("site.yaml", &site.replace("[h2]", "[h3]"));
+    let moved = cluster.deploy(&STEPS).exits(6);
+    moved.says("which the plan did not predict").says("rolled back");
 }
 
 #[test]

@@ -8,6 +8,7 @@ mod cluster;
 mod collectors;
 mod consent;
 mod data_histories;
+mod deselecting;
 mod draining;
 mod elsewhere;
 mod gate;

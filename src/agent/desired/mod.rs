@@ -12,6 +12,7 @@ mod prepare;
 mod publication;
 #[cfg(test)]
 mod tests;
+mod withdrawals;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -24,6 +25,7 @@ pub use self::memory::{Memory, StateFile};
 use self::prepare::Version;
 pub use self::prepare::{Inputs, Options};
 use self::publication::Publication;
+use self::withdrawals::Withdrawals;
 use super::exchange::site::depends_on_labels;
 use super::exchange::{ExportsView, PublishView};
 use super::graph_file::read::{FileChange, FileRefused, ParsedFile};
@@ -55,6 +57,7 @@ pub struct Desired {
     report: Report,
     memory: Memory,
     publication: Publication,
+    withdrawals: Withdrawals,
     tasks: BTreeSet<Task>,
     effects: VecDeque<Effect>,
 }
@@ -108,6 +111,7 @@ impl Desired {
             completeness: Completeness::default(),
             report: Report::default(),
             publication: Publication::default(),
+            withdrawals: Withdrawals::default(),
             tasks: BTreeSet::from([Task::Plan]),
             effects: VecDeque::new(),
             inputs,
@@ -153,6 +157,7 @@ impl Desired {
         let is_relabelled = labels != self.inputs.me.labels;
         self.inputs.me.labels = labels;
         self.inputs.site = site;
+        self.join_withdrawals();
 
         let source = &self.active.source;
         let reads_labels = || source.puppet.is_some() || depends_on_labels(&source.program);

@@ -61,6 +61,7 @@ impl Agent {
 
     /// Carries out all that follows from the inputs so far.
     pub(super) async fn apply_desired(&mut self) {
+        self.take_withdrawals();
         if !self.desired.has_work() {
             return;
         }
@@ -125,6 +126,8 @@ impl Agent {
     async fn run_graph(&mut self, run: Run) {
         self.declare_backends(&run);
         self.note_forgotten(&run);
+        // The ledger must see a removal, or it would later undo the removed resource too.
+        let has_removals = !run.removals.is_empty();
         self.executor.report_removals(run.removals);
         self.executor.surroundings.is_graph_sure = self.desired.is_sure();
         // The engine must know about missing exports before it can converge on the graph.
@@ -148,7 +151,7 @@ impl Agent {
             }
         }
         match run.only_collected {
-            Some(changed) if self.spares_undos(&run.graph, &changed) => {
+            Some(changed) if !has_removals && self.spares_undos(&run.graph, &changed) => {
                 self.run_without_undos(run.graph).await;
             }
             _ => self.run_with_undos(run.graph, !run.may_change_paths).await,

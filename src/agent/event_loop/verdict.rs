@@ -1,5 +1,6 @@
 //! Gathers the facts about this host, and has them judged.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,6 +8,7 @@ use std::time::Duration;
 use super::Agent;
 use crate::agent::desired::Run;
 use crate::agent::own_service::fallback;
+use crate::agent::undo::selector;
 use crate::protocol::status::{FAILED_MAX, ResourceStatus, State};
 use quorate_base::events::Cause;
 use quorate_base::ident::ResourceId;
@@ -200,7 +202,8 @@ impl Agent {
         }
 
         let now = self.executor.now().0;
-        let conditions = self.undo_conditions();
+        let deselections = self.deselections();
+        let selector = LazyCell::new(|| selector(self.desired.source(), self.desired.planner()));
         let owners = &self.executor.safeguards.owners;
         let forgotten = &mut self.forgotten.since;
         if matches!(self.executor.causes.input, Cause::Edit | Cause::Deploy) {
@@ -224,7 +227,7 @@ impl Agent {
                 || owners
                     .collected
                     .get(id)
-                    .is_some_and(|from| conditions.deselections.has_withdrawn(from));
+                    .is_some_and(|from| deselections.has_all(id, from, selector.as_deref()));
             if leaves_something && !is_undone {
                 forgotten.insert(id.clone(), now);
             }

@@ -60,6 +60,7 @@ fn of_site(request: &Site) -> Ruling {
         Site::Auth(AuthVerb::Status) | Site::Purge { dry: true, .. } => Ruling::Reads,
         Site::Decommission { host, undo: false } => changes("decommission", host),
         Site::Decommission { host, undo: true } => changes("readmit", host),
+        Site::NoteWithdrawals { host, .. } => changes("note the withdrawn exports of", host),
         Site::Expel { host } => changes("expel", host),
         Site::ReleaseLocks { host } => changes("release the locks of", host),
         Site::Purge { from, .. } => {

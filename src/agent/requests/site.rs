@@ -106,6 +106,14 @@ impl SiteRequests {
         match request {
             Request::Hosts => self.list_hosts().await.map(Answer::Hosts),
             Request::Label { host, set, unset } => self.label(&host, &set, &unset).await,
+            Request::NoteWithdrawals { host, withdrawals } => {
+                let change = |record: &mut HostSettings| {
+                    record.note_withdrawals(withdrawals.clone());
+                    Ok(())
+                };
+                self.change(&name(&host)?, change).await?;
+                Ok(Answer::Said(format!("noted the withdrawn exports of {host}")))
+            }
             Request::Decommission { host, undo } => self.decommission(&host, undo).await,
             Request::Locks => self.locks().await.map(Answer::Locks),
             Request::ReleaseLocks { host } => self.release_locks(&name(&host)?).await,
@@ -215,7 +223,16 @@ impl SiteRequests {
         unset: &[String],
     ) -> Result<Answer, Refusal> {
         let host = name(host)?;
-        let change = |record: &mut HostSettings| record.label(set, unset);
+        let known = self.is_known(&host).await?;
+        let change = |record: &mut HostSettings| {
+            let former = record.labels().clone();
+            record.label(set, unset)?;
+            // The record of a misspelt host must vanish with its last label.
+            if known {
+                record.note_former_labels(former);
+            }
+            Ok(())
+        };
         let record = self.change(&host, change).await?;
         let labels: Vec<String> =
             record.labels().iter().map(|(key, value)| format!("{key}={value}")).collect();
@@ -223,7 +240,6 @@ impl SiteRequests {
             true => "no labels".to_owned(),
             false => labels.join(" "),
         };
-        let known = self.is_known(&host).await?;
         let note = if known { "" } else { "; no host with this name is known" };
         let warning = match self.cluster.is_none() && !record.labels().is_empty() {
             true => "; a standalone agent forgets all labels when it restarts",

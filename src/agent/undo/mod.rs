@@ -16,7 +16,9 @@ use quorate_base::ident::counted;
 use quorate_exchange::desired::Planner;
 use quorate_resources::graph::Graph;
 use quorate_resources::kind::ledger::{Basis, Report, Verdict};
-use quorate_resources::undo::{Conditions, Coverage, InSource, Owners, SiteQueries, Undoer};
+use quorate_resources::undo::{
+    Conditions, Coverage, InSource, Owners, Selector, SiteQueries, Undoer,
+};
 use quorate_site::expand::{Host, Memo};
 use quorate_template::matching::ThisHost;
 
@@ -136,8 +138,15 @@ pub(super) fn owners(graph: Arc<Graph>, source: &ParsedFile, planner: &Planner) 
     let secret = source.secret_holders().map(|it| it.resources.clone()).unwrap_or_default();
     let mut owners = Owners::new(graph, source.undo_policy().cloned().unwrap_or_default(), secret);
     owners.package_order = source.package_order();
-    owners.collected = Arc::new(planner.sources(&owners.policy.rules));
+    owners.collected = Arc::new(planner.sources(&owners.policy));
+    owners.released = Arc::new(planner.released(&owners.policy));
+    owners.selector = selector(source, planner);
     owners
+}
+
+pub(super) fn selector(source: &ParsedFile, planner: &Planner) -> Option<Arc<dyn Selector>> {
+    let runs_own_file = source.history.notices.is_none();
+    planner.selector(runs_own_file.then(|| source.program.clone()))
 }
 
 pub(super) fn record(Report { resource, verdict, text }: Report) {

@@ -14,8 +14,8 @@ Examples:
 
 Run this command on a voter, or on a machine that is logged in. All members then reject the host's \
 certificates, and every token that the host has used or created becomes invalid. The host loses \
-its vote and its etcd user. Other hosts stop collecting its exports, and delete the collected \
-resources if the collect rule has `gone: remove`.";
+its vote and its etcd user. Other hosts stop collecting its exports, whatever their rules \
+expect, and a site undoes the collected resources.";
 
 /// Arguments of `cluster expel`.
 #[derive(clap::Args)]

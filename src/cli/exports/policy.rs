@@ -9,15 +9,17 @@ use clap::Subcommand;
 use super::counted;
 use crate::cli::check;
 use crate::cli::connection::Connection;
+use crate::cli::consent::Consent;
 use crate::cli::flags::{Flag, Shared as _};
-use crate::cli::request::{CommandError, EXIT_CODES, document, read as read_site, request_change};
+use crate::cli::request::{CommandError, EXIT_CODES, document, read as read_site};
+use crate::cli::settings::SettingsChange;
 use quorate_base::ident::HostName;
 use quorate_base::spec::rule::PolicyRule;
 use quorate_exchange::exchange::records::record::shown;
 use quorate_exchange::exchange::requests::listing::Row;
 use quorate_exchange::exchange::requests::{Answer, PolicyView, Request};
 use quorate_exchange::exchange::site::policy::{self, Policy};
-use quorate_exchange::exchange::{Address, HostInfo};
+use quorate_exchange::exchange::{Address, HostInfo, Site};
 use quorate_resources::kind::{self, Power};
 use quorate_site::yaml;
 
@@ -61,7 +63,9 @@ fn after_help() -> String {
     format!(
         "{EXAMPLES}By default, hosts may not export these kinds: {}. To permit one of these kinds, \
          add an `allow` rule. All other kinds are allowed unless a rule denies them. A new policy \
-         replaces the old one, on both exporting and collecting hosts.\n\n{EXIT_CODES}",
+         replaces the old one, on both exporting and collecting hosts. A site undoes what it has \
+         collected of a denied export. `set` asks for confirmation before it empties a collect \
+         rule of a deployed site, or violates the rule's `min` or `max_drop`.\n\n{EXIT_CODES}",
         powerful.join(", ")
     )
 }
@@ -84,10 +88,20 @@ enum Verb {
     Check(WithFile),
     /// Set the policy
     #[command(after_help = after_help())]
-    Set(WithFile),
+    Set {
+        #[command(flatten)]
+        args: WithFile,
+        #[command(flatten)]
+        consent: Consent,
+    },
     /// Remove the policy
     #[command(after_help = format!("Examples:\n  quorate exports policy clear\n\n{EXIT_CODES}"))]
-    Clear(Ask),
+    Clear {
+        #[command(flatten)]
+        ask: Ask,
+        #[command(flatten)]
+        consent: Consent,
+    },
 }
 
 #[derive(clap::Args)]
@@ -111,14 +125,21 @@ pub(super) fn run(args: &Args) -> Result<String, CommandError> {
     match &args.verb {
         Verb::Show(ask) => show(ask),
         Verb::Check(args) => check(args),
-        Verb::Set(args) => {
-            let policy = serde_json::from_slice(&policy::encode(&read(&args.file)?)).ok();
-            request_change(&args.ask.connection, &Request::SetPolicy { policy }, args.ask.json)
-        }
-        Verb::Clear(ask) => {
-            request_change(&ask.connection, &Request::SetPolicy { policy: None }, ask.json)
-        }
+        Verb::Set { args, consent } => replace(Some(read(&args.file)?), &args.ask, consent),
+        Verb::Clear { ask, consent } => replace(None, ask, consent),
     }
+}
+
+/// Sets the policy, or removes it.
+fn replace(
+    rules: Option<Vec<PolicyRule>>,
+    ask: &Ask,
+    consent: &Consent,
+) -> Result<String, CommandError> {
+    let policy = rules.as_ref().and_then(|all| serde_json::from_slice(&policy::encode(all)).ok());
+    let edit = |site: &mut Site| site.policy = rules.map_or(Policy::Absent, Policy::Rules);
+    let change = SettingsChange { connection: &ask.connection, consent, json: ask.json };
+    change.make(edit, vec![Request::SetPolicy { policy }])
 }
 
 /// Reads the policy rules from a file, and prints any mistakes in that file.

@@ -33,6 +33,15 @@ pub(crate) const NEEDS_CONSENT: &str = "a harmful change needs your consent";
 
 /// Lists the harmful changes other than `undocmd`s. Hosts with the same change share a line.
 pub(crate) fn change_lines(harms: &Harms, palette: Palette) -> String {
+    let mut text = loss_lines(harms, palette) + &advice_to_forget(harms);
+    if harms.changes.iter().any(|change| change.effect == Risk::EmptiesRule) {
+        text += "check the spelling; if a rule may select nothing, give it `expect: {min: 0}`\n";
+    }
+    text
+}
+
+/// The same without advice about the site, for a command that deploys none.
+pub(crate) fn loss_lines(harms: &Harms, palette: Palette) -> String {
     let mut rows = Vec::new();
     let mut many: BTreeMap<String, usize> = BTreeMap::new();
     for change in &harms.changes {
@@ -72,12 +81,7 @@ pub(crate) fn change_lines(harms: &Harms, palette: Palette) -> String {
     for (host, count) in many {
         rows.push((host, format!("undoes    {} at once", counted(count, "resource"))));
     }
-
-    let mut text = lines(rows, palette) + &advice_to_forget(harms);
-    if harms.changes.iter().any(|change| change.effect == Risk::EmptiesRule) {
-        text += "check the spelling; if a rule may select nothing, give it `expect: {min: 0}`\n";
-    }
-    text
+    lines(rows, palette)
 }
 
 /// Names the way to drop resources from the site without the harm of their undos.

@@ -178,8 +178,8 @@ pub enum Conflict {
 /// What happens to a resource whose export was withdrawn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Gone {
-    /// The default. A site undoes the resource if a deploy has withdrawn the export, or if its host
-    /// is removed. In any other case, this acts like `Forget`.
+    /// The default. A site undoes the resource if a person has deselected the export. In any other
+    /// case, this acts like `Forget`.
     Undo,
     /// The resource is no longer managed and stays unchanged.
     Forget,

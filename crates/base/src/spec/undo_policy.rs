@@ -1,6 +1,6 @@
 //! What a site says about undoing, resolved for a host.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::collections::QuickMap;
@@ -29,10 +29,13 @@ pub struct UndoTerms {
 pub struct UndoPolicy {
     /// Empty for a plain graph file, which is never undone.
     pub resources: QuickMap<ResourceId, UndoTerms>,
-    /// The files among them that a collect rule gathers.
+    /// The resources among them that a collect rule gathers.
     pub gathered: BTreeSet<ResourceId>,
-    /// The rules whose resources are undone when their exports are withdrawn for good.
-    pub rules: BTreeSet<Arc<str>>,
+    /// The rules whose resources are undone when a person deselects their exports, each with the
+    /// roles around it.
+    pub rules: BTreeMap<Arc<str>, Arc<[String]>>,
+    /// The other rules with a name, such as those with `gone: forget`.
+    pub keeping_rules: BTreeSet<Arc<str>>,
     /// The entries of `forget`.
     pub forget: BTreeSet<String>,
     /// The roles of the host whose file is empty, as `role:ROLE`.

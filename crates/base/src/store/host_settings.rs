@@ -14,6 +14,8 @@ use crate::ident::{HostName, decode_segment, encode_segment};
 const LABEL_BYTES_MAX: usize = 128;
 /// How many labels a host may have.
 const LABELS_MAX: usize = 64;
+/// How many earlier sets of labels a record keeps, for the collecting hosts that were offline.
+const FORMER_LABELS_MAX: usize = 8;
 const VERSION: u64 = 1;
 
 /// The part of a key between [`PREFIX`] and the host.
@@ -43,9 +45,25 @@ pub struct HostSettings {
     /// Whether the host is out of service. It gets no certificate, and its exports are ignored.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub decommissioned: bool,
+    /// The labels that operators have replaced, the newest last. A restored or empty store also
+    /// changes the labels, but leaves no such trace.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub former_labels: Vec<BTreeMap<String, String>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub withdrawals: Option<HostWithdrawals>,
     /// The keys of newer versions of quorate. They are kept when the record is rewritten.
     #[serde(flatten)]
     rest: BTreeMap<String, Json>,
+}
+
+/// What changes of labels and of the export policy have done to the exports of a host. The next
+/// deploy takes these entries into its own record.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HostWithdrawals {
+    /// The newest deploy at that time, or 0.
+    pub after_deploy: u64,
+    /// As in the record of a deploy: true for an export that has left, and false if it is back.
+    pub exports: BTreeMap<String, bool>,
 }
 
 /// Why a host cannot have a label.
@@ -74,6 +92,8 @@ impl Default for HostSettings {
             v: VERSION,
             labels: BTreeMap::new(),
             decommissioned: false,
+            former_labels: Vec::new(),
+            withdrawals: None,
             rest: BTreeMap::new(),
         }
     }
@@ -127,6 +147,26 @@ impl HostSettings {
             return Err(LabelError::TooMany(self.labels.len()));
         }
         Ok(())
+    }
+
+    /// Remembers that an operator has replaced the labels `former`.
+    pub fn note_former_labels(&mut self, former: BTreeMap<String, String>) {
+        if former == self.labels {
+            return;
+        }
+        self.former_labels.retain(|older| *older != former);
+        self.former_labels.push(former);
+        if self.former_labels.len() > FORMER_LABELS_MAX {
+            self.former_labels.remove(0);
+        }
+    }
+
+    /// Adds to the withdrawals, or replaces those that a deploy has taken over since.
+    pub fn note_withdrawals(&mut self, new: HostWithdrawals) {
+        match &mut self.withdrawals {
+            Some(old) if old.after_deploy == new.after_deploy => old.exports.extend(new.exports),
+            other => *other = Some(new),
+        }
     }
 
     /// Returns whether the host had the label.

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::harm::Harms;
 use super::{Deploys, RunningDeploy};
+use crate::exchange::collector::deselection::parse_confirmed_drop;
 use quorate_base::ident::{HostName, ResourceId};
 use quorate_resources::gate::Risk;
 use quorate_resources::undo::consent::{Notice, fingerprint_by_name};
@@ -31,8 +32,14 @@ pub struct UndoCommand {
 type Fingerprints = BTreeMap<String, BTreeSet<String>>;
 
 /// For each export or whole topic of a host: true if a change withdraws it, and false if it brings
-/// it back. The keys are `HOST/CHANNEL/KIND/NAME` and `HOST/CHANNEL/KIND`.
+/// it back. The keys are `HOST/CHANNEL/KIND/NAME` and `HOST/CHANNEL/KIND`, and the
+/// [confirmed drops](crate::exchange::collector::deselection::confirmed_drop) of these.
 pub type Withdrawals = BTreeMap<String, bool>;
+
+/// Takes the confirmed drops out of a change that asks nobody, so that the guards still hold.
+pub fn remove_confirmed_drops(withdrawals: &mut Withdrawals) {
+    withdrawals.retain(|entry, has_left| !*has_left || parse_confirmed_drop(entry).is_none());
+}
 
 /// What the hosts must know about the preview of a change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

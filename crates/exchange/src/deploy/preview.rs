@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use self::losses::RuleLosses;
 pub use self::mismatch::Mismatch;
 pub use self::moves::{ExportMove, StrandedExports};
 use self::purge::{Deleted, below_files, deleted};
@@ -55,6 +56,8 @@ const WAITS_MAX: usize = 100;
 pub struct Scene {
     /// The export policy and the host labels.
     pub site: Arc<Site>,
+    /// The policy and the labels before the change, if it gives the cluster others.
+    pub earlier_site: Option<Arc<Site>>,
     /// The exports that are published now. If a host is in [`Self::hosts`], the preview ignores
     /// that host's published exports. Instead, the preview computes them from the host's graph
     /// file.
@@ -68,6 +71,12 @@ pub struct Scene {
     pub signatures: BTreeMap<HostName, BTreeMap<ResourceId, u64>>,
     /// The host that the change removes from the cluster, together with its exports.
     pub removed_host: Option<HostName>,
+}
+
+impl Scene {
+    fn site_before(&self) -> &Arc<Site> {
+        self.earlier_site.as_ref().unwrap_or(&self.site)
+    }
 }
 
 /// The contents of deployed files, by their absolute paths on a host.
@@ -177,19 +186,27 @@ pub struct Preview<'s> {
     scene: &'s Scene,
     before: Vec<Arc<Export>>,
     after: Vec<Arc<Export>>,
+    /// What people have withdrawn once the change is made. The guards need that.
+    pub withdrawn: Arc<BTreeSet<String>>,
 }
 
 impl<'s> Preview<'s> {
     pub fn of(scene: &'s Scene) -> Self {
-        let before = exports(scene, |programs| &programs.before);
-        let mut after = exports(scene, |programs| &programs.after);
+        let before = exports(scene, scene.site_before(), |programs| &programs.before);
+        let mut after = exports(scene, &scene.site, |programs| &programs.after);
         after.retain(|export| Some(&export.address.from) != scene.removed_host.as_ref());
-        Preview { scene, before, after }
+        Preview { scene, before, after, withdrawn: Arc::default() }
+    }
+
+    fn planner(&self) -> Planner {
+        let mut planner = Planner::default();
+        planner.set_withdrawn(self.withdrawn.clone());
+        planner
     }
 
     /// Like [`changes`], for one host of the scene.
     pub fn changes(&self, host: &HostName) -> HostChanges {
-        host_changes(self.scene, host, &self.scene.hosts[host], [&self.before, &self.after])
+        host_changes(self.planner(), self.scene, host, [&self.before, &self.after])
     }
 
     /// Like [`problems`], for one host of the scene.
@@ -215,7 +232,7 @@ impl<'s> Preview<'s> {
     /// The services, packages, users and keys that a host collects, before and after the deploy.
     pub fn collected_inventories(&self, host: &HostName) -> [Inventory; 2] {
         let Programs { before, after } = &self.scene.hosts[host];
-        let mut planner = Planner::default();
+        let mut planner = self.planner();
         let versions = [(before, &self.before, Duration::ZERO), (after, &self.after, LATER)];
         versions.map(|(program, exports, now)| {
             let mut inventory = Inventory::default();
@@ -262,9 +279,10 @@ impl<'s> Preview<'s> {
 /// Returns the changes that each host tries by switching to the deploy: those of its resources and
 /// of its exports. Changes that only follow from the exports of other hosts are left out.
 pub fn own_changes(scene: &Scene) -> BTreeMap<HostName, Changes> {
-    let after = exports(scene, |one| &one.after);
+    let after = exports(scene, &scene.site, |one| &one.after);
     let own = |(host, programs): (&HostName, &Programs)| {
-        let preview = host_changes(scene, host, programs, [&after, &after]).unwrap_or_default();
+        let preview =
+            host_changes(Planner::default(), scene, host, [&after, &after]).unwrap_or_default();
         let me = this_host(&scene.site, host);
         let [old, new] = [&programs.before, &programs.after].map(|program| {
             let here = program.resources.iter().filter(|spec| spec.exists_on(&me));
@@ -325,15 +343,19 @@ fn this_host(site: &Site, host: &HostName) -> ThisHost {
 
 /// Returns the exports of all hosts, either before or after the deploy. The closure `program`
 /// selects the old or the new graph file of each host.
-fn exports(scene: &Scene, program: impl Fn(&Programs) -> &Arc<Program>) -> Vec<Arc<Export>> {
+fn exports(
+    scene: &Scene,
+    site: &Site,
+    program: impl Fn(&Programs) -> &Arc<Program>,
+) -> Vec<Arc<Export>> {
     let others = scene.exports.iter().filter(|one| !scene.hosts.contains_key(&one.address.from));
     let mut all: BTreeMap<_, _> =
         others.map(|one| (one.address.clone(), Arc::clone(one))).collect();
     for (host, programs) in &scene.hosts {
-        let me = this_host(&scene.site, host);
-        let own = desired::exports(program(programs), &me, &scene.site.policy);
+        let me = this_host(site, host);
+        let own = desired::exports(program(programs), &me, &site.policy);
         for WantedExport { channel, kind, name, fields, labels, to, problem, .. } in own {
-            if problem.is_some() || scene.site.is_decommissioned(host) {
+            if problem.is_some() || site.is_decommissioned(host) {
                 continue;
             }
             let address = crate::exchange::Address { channel, kind, from: host.clone(), name };
@@ -349,12 +371,12 @@ fn exports(scene: &Scene, program: impl Fn(&Programs) -> &Arc<Program>) -> Vec<A
 }
 
 fn host_changes(
+    mut planner: Planner,
     scene: &Scene,
     host: &HostName,
-    programs: &Programs,
     [before, after]: [&[Arc<Export>]; 2],
 ) -> HostChanges {
-    let mut planner = Planner::default();
+    let programs = &scene.hosts[host];
     // If the old graph file has errors, the host never ran it. Use an empty graph as the old graph
     // in that case.
     let compile_old = |planner: &mut Planner| {

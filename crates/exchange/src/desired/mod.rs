@@ -2,6 +2,7 @@
 //! The planner has no side effects and reads no clock: callers pass the time to [`Planner::step`].
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,17 +14,18 @@ use crate::exchange::collector::{
 };
 use crate::exchange::convergence::NAMES_MAX;
 use crate::exchange::publish::plan::{self, WantedExport};
-use crate::exchange::{Address, Collection, Export, Policy, Site};
+use crate::exchange::{Address, Collection, Export, Policy, ReasonCode, Site};
 use quorate_base::diag::Diagnostic;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::rule::Reference;
-use quorate_base::spec::{Meta, Semaphore};
+use quorate_base::spec::{Meta, Semaphore, UndoPolicy};
 use quorate_protocol::verdict::{HostProblem, ProblemKind};
 use quorate_resources::graph::{
     self, Collected, Compiled, EdgeSpec, GatheredResource, Graph, Program, ResourceSpec, RulePlace,
     Vertex,
 };
 use quorate_resources::ledger::CollectedFrom;
+use quorate_resources::undo::Selector;
 use quorate_template::matching::ThisHost;
 
 pub mod deadlock;
@@ -122,6 +124,8 @@ pub struct Planner {
     edges: Arc<[EdgeSpec]>,
     implied_edges: Arc<ImpliedEdges>,
     kept_hosts: KeptHosts,
+    /// See [`Planner::exclusions_digest`].
+    exclusions_digest: u64,
     /// The collected resources that the agent has removed from this host since the last call to
     /// [`Planner::step`].
     removed: Vec<ResourceId>,
@@ -202,6 +206,11 @@ impl Planner {
         self.collector.kept_templates = templates;
     }
 
+    /// Tells the guards in the next steps what people have withdrawn.
+    pub fn set_withdrawn(&mut self, withdrawn: Arc<BTreeSet<String>>) {
+        self.collector.withdrawn = withdrawn;
+    }
+
     /// Plans the graph that should run now. If the program has mistakes, the planner returns them
     /// and keeps its previous graph and collected resources.
     pub fn step(&mut self, now: Duration, input: Input<'_>) -> Result<Plan, Vec<Diagnostic>> {
@@ -238,6 +247,11 @@ impl Planner {
         );
         (self.is_unread, self.is_waiting) = (!known.once, collection.is_waiting);
         (self.next_look, self.judged) = (collection.next_look, collection.judged);
+        let mut exclusions = DefaultHasher::new();
+        for held in collection.held.iter().filter(|held| held.code == ReasonCode::Xc14) {
+            (&held.id, &held.from).hash(&mut exclusions);
+        }
+        self.exclusions_digest = exclusions.finish();
         let amendment = is_same.then(|| self.changed_collected(program, &collection, overrides));
         let amendment = amendment.flatten();
         let Collection { resources, edges, implied_edges, .. } = collection;
@@ -395,12 +409,31 @@ impl Planner {
         &self.collected
     }
 
-    /// The resources of the graph that these rules have made, each with its source.
-    pub fn sources(&self, rules: &BTreeSet<Arc<str>>) -> BTreeMap<ResourceId, CollectedFrom> {
-        let mut all = self.collector.sources(rules);
+    /// The resources of the graph that the rules of `policy` have made, each with its source.
+    pub fn sources(&self, policy: &UndoPolicy) -> BTreeMap<ResourceId, CollectedFrom> {
+        let mut all = self.collector.sources(policy);
         let vertices = &self.graph.vertices;
         all.retain(|id, _| vertices.get(id).is_some_and(|it| it.origin != graph::Origin::Local));
         all
+    }
+
+    /// The collected resources that no undo is for: their rule keeps them, or is removing them.
+    pub fn released(&self, policy: &UndoPolicy) -> BTreeSet<ResourceId> {
+        let is_released = |resource: &&Collected| {
+            let rule = resource.rule.as_ref();
+            resource.gone || rule.is_some_and(|rule| !policy.rules.contains_key(rule))
+        };
+        self.collected.iter().filter(is_released).map(|resource| resource.id.clone()).collect()
+    }
+
+    /// See [`Collector::selector`].
+    pub fn selector(&self, own_program: Option<Arc<Program>>) -> Option<Arc<dyn Selector>> {
+        self.collector.selector(own_program)
+    }
+
+    /// A digest of the exports that are there, but not for this host.
+    pub fn exclusions_digest(&self) -> u64 {
+        self.exclusions_digest
     }
 
     /// The sorted names of the hosts from which these resources come, without removals.

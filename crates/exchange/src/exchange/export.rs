@@ -8,6 +8,7 @@ use std::sync::Arc;
 use super::records;
 use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::spec::{Fields, HostSelector};
+use quorate_base::store::host_settings::HostWithdrawals;
 
 /// The default channel of an export. A channel is a namespace for exports.
 pub const DEFAULT_CHANNEL: &str = "default";
@@ -43,6 +44,15 @@ impl Address {
         let topic = format!("{}/{}/{}", self.from, self.channel, self.kind);
         let export = format!("{topic}/{}", self.name);
         [topic, export]
+    }
+
+    /// Reads the second of the [`Address::paths`].
+    pub fn from_path(path: &str) -> Option<Self> {
+        let mut parts = path.splitn(4, '/');
+        let from = HostName::parse(parts.next()?).ok()?;
+        let channel = parts.next()?.to_owned();
+        let kind = parts.next()?.to_owned();
+        Some(Address { channel, kind, from, name: parts.next()?.to_owned() })
     }
 
     /// The kind and default name of the resource on a collecting host. A collect rule can change
@@ -131,6 +141,10 @@ pub struct HostInfo {
     /// Whether an operator has taken the host out of service. If so, the host's exports are
     /// ignored.
     pub decommissioned: bool,
+    /// The labels that operators have replaced.
+    pub former_labels: Vec<BTreeMap<String, String>>,
+    /// What changes of labels and of the policy have done to the host's exports.
+    pub withdrawals: Option<HostWithdrawals>,
 }
 
 /// A list of live exports. It is cheap to clone, and cheap to change while it has only one owner.

@@ -36,7 +36,7 @@ use async_trait::async_trait;
 use sha2::{Digest, Sha256};
 
 pub(crate) use self::batch::{Batch, BatchMember};
-pub use self::collected::CollectedFrom;
+pub use self::collected::{CollectedFrom, SelectionBasis};
 pub use self::entry::{Basis, Deploy, Entry, Fate, Hold, Owner, Part, Reason};
 pub(crate) use self::entry::{Claim, fields_of, stored};
 pub use self::file::{Entries, Ledger, Revision, View};

@@ -25,7 +25,7 @@ pub struct History {
     /// Those of them that have cut this host off.
     pub abandoned: BTreeSet<Deploy>,
     /// For a deploy that this host has gone back from without the store: the resources with an
-    /// `undocmd` that may have cut it off, as `KIND[NAME]`. For a deploy without a list, any may have.
+    /// `undocmd` that may have cut it off, as `KIND[NAME]`. Without a list, any may have.
     pub suspects: BTreeMap<Deploy, BTreeSet<String>>,
     /// What the deploys and rollbacks have shown. `None` with a local graph file.
     pub notices: Option<Vec<Notice>>,

@@ -23,7 +23,7 @@ mod sharing;
 mod steps;
 mod undoer;
 
-pub use self::collected::Deselections;
+pub use self::collected::{Deselections, Selector};
 pub use self::coverage::Coverage;
 pub use self::inputs::{Certainty, Conditions, History, InSource, SiteQueries, Supply};
 pub use self::order::{Arrangement, Replacements, Work, arrange};

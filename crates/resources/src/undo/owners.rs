@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::hash::{Hash, Hasher};
 use std::sync::{Arc, OnceLock};
 
+use super::Selector;
 use super::order::reached;
 use crate::graph::{Graph, Origin, PackageOrder, Vertex};
 use crate::kind::{VALIDATE, WAITS};
@@ -24,6 +25,9 @@ pub struct Owners {
     pub package_order: Arc<PackageOrder>,
     /// The resources that come from the rules in [`UndoPolicy::rules`].
     pub collected: Arc<BTreeMap<ResourceId, CollectedFrom>>,
+    /// The collected resources that no undo is for: their rule keeps them, or is removing them.
+    pub released: Arc<BTreeSet<ResourceId>>,
+    pub selector: Option<Arc<dyn Selector>>,
     /// The resources that read a secret.
     secret: BTreeSet<ResourceId>,
     neighbours: Arc<OnceLock<QuickMap<ResourceId, Neighbours>>>,
@@ -52,14 +56,15 @@ impl Owners {
             || vertex.origin != Origin::Local
     }
 
-    /// Whether the site declares the resource, or has a rule whose resources it may undo.
+    /// Whether the site declares the resource, or has a rule that says whether it is undone.
     pub(super) fn is_declared(&self, vertex: &Vertex) -> bool {
         vertex.origin == Origin::Local
             || self.policy.gathered.contains(&vertex.id)
             || self.collected.contains_key(&vertex.id)
+            || self.released.contains(&vertex.id)
     }
 
-    /// Whether a rule gathers this owner's file, but has no content for it at the moment.
+    /// Whether a rule gathers this owner's resource, but has no content for it at the moment.
     pub(super) fn awaits_exports(&self, owner: &SharedOwner) -> bool {
         let gathered = &self.policy.gathered;
         !gathered.is_empty()
@@ -147,8 +152,10 @@ impl Owners {
     /// Hashes all that a plan reads here.
     pub(super) fn hash_for_plan(&self, hasher: &mut impl Hasher) {
         let Graph { name, vertices, edges, .. } = &*self.graph;
-        let UndoPolicy { resources, gathered, rules, forget, empty_roles } = &*self.policy;
+        let UndoPolicy { resources, gathered, rules, keeping_rules, forget, empty_roles } =
+            &*self.policy;
         (name, gathered, rules, forget, empty_roles, &self.collected, &self.secret).hash(hasher);
+        (keeping_rules, &self.released).hash(hasher);
         (vertices.len(), edges.len()).hash(hasher);
 
         for vertex in vertices.values() {
@@ -176,6 +183,9 @@ impl Owners {
     pub fn of(&self, vertex: &Vertex, part: &Part) -> Owner {
         let Vertex { id, fields, .. } = vertex;
         let terms = self.policy.resources.get(id);
+        let collected = self.collected.get(id);
+        let rule_roles = collected.and_then(|from| self.policy.rules.get(from.rule.as_str()));
+        let roles = rule_roles.or(terms.map(|terms| &terms.roles));
         let names = ledger::of(id.kind())
             .filter(|undo| undo.acts(fields))
             .map_or(&[][..], |it| it.fields());
@@ -187,12 +197,12 @@ impl Owners {
             graph: self.graph.name.clone(),
             gone: terms.is_some_and(|it| it.when == UndoWhen::Gone) && !removes,
             removes,
-            roles: terms.map(|terms| terms.roles.to_vec()).unwrap_or_default(),
+            roles: roles.map(|roles| roles.to_vec()).unwrap_or_default(),
             after: self.after(id),
             notifies: self.neighbours(id).map(|it| it.notifies.clone()).unwrap_or_default(),
             fields: ledger::stored(fields, names),
             secret: self.has_secret(vertex),
-            collected: self.collected.get(id).cloned(),
+            collected: collected.cloned(),
         }
     }
 }

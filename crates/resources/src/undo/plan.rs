@@ -6,14 +6,14 @@
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
-use super::collected::is_collected;
+use super::collected::{goes_with_export, is_collected};
 use super::coverage::{Cover, Coverage};
 use super::plain::PlainSearch;
 use super::sharing::{self, OtherSites};
 use super::{
     Certainty, Conditions, History, InSource, LIMIT, Owners, SiteQueries, Supply, consent, rewrites,
 };
-use crate::graph::{Origin, Vertex};
+use crate::graph::Vertex;
 use crate::kind::WAITS;
 use crate::kinds::file::privacy;
 use crate::ledger::{
@@ -389,7 +389,7 @@ impl Handovers {
         let mut new = owners.of(vertex, &entry.claim.aspect);
         new.removes &= entry.owner.removes;
         // A rule that takes over a file only postpones the undo of the resource before it.
-        new.gone |= entry.owner.gone && vertex.origin != Origin::Local;
+        new.gone |= entry.owner.gone && owners.collected.contains_key(&vertex.id);
         let new = if new == *entry.owner { entry.owner.clone() } else { new.into() };
         *last = Some((entry.owner.clone(), new.clone()));
         new
@@ -542,7 +542,7 @@ fn unclaimed(entry: &Entry, now: &Situation<'_>) -> Option<Fate> {
     // What a label or a fact has removed with `gone: remove` is held like any other departure.
     let is_rolled_back = now.history.is_rolled_back(deploy) && !(is_deselected && entry.owner.gone);
     let doubt = if is_deselected { now.doubt } else { entry.doubt };
-    let is_gone = entry.owner.gone || (is_collected(entry, now.owners) && !entry.owner.removes);
+    let is_gone = entry.owner.gone || goes_with_export(entry, now.owners);
     match entry.fate {
         fate if now.certainty == Certainty::None => Some(fate),
         _ if now.owners.policy.forgets(&entry.owner.resource, &entry.owner.roles) => None,

@@ -208,6 +208,22 @@ fn difference<'s>(first: &'s ResourceSpec, second: &'s ResourceSpec) -> Option<&
     field.or_else(|| others.into_iter().find(|(_, is_same)| !is_same).map(|(key, _)| key))
 }
 
+pub(super) fn is_named(rule: &FullRule) -> bool {
+    !rule.id.starts_with("collect[")
+}
+
+/// Whether two declarations give a host only one rule.
+pub(super) fn is_same_rule(first: &FullRule, second: &FullRule) -> bool {
+    let id = if is_named(second) || is_named(first) { &second.id } else { &first.id };
+    (first.id == *id && first.filter == second.filter)
+        && *first == FullRule { id: id.clone(), span: first.span, ..second.clone() }
+}
+
+/// A rule without a name is called after its position among the different rules of its host.
+pub(super) fn rule_name(rule: &FullRule, position: usize) -> Arc<str> {
+    if is_named(rule) { rule.id.clone() } else { format!("collect[{position}]").into() }
+}
+
 impl<'w> Assembler<'w> {
     fn add(&mut self, placed: &'w Placed<'w>, at: usize, item: &'w Item) -> Option<Owner> {
         let member = match &item.made {
@@ -326,13 +342,7 @@ impl<'w> Assembler<'w> {
     }
 
     fn add_rule(&mut self, rule: &FullRule) -> Option<Member> {
-        let is_named = |rule: &FullRule| !rule.id.starts_with("collect[");
-        let is_same = |other: &FullRule| {
-            let id = if is_named(rule) || is_named(other) { &rule.id } else { &other.id };
-            (other.id == *id && other.filter == rule.filter)
-                && *other == FullRule { id: id.clone(), span: other.span, ..rule.clone() }
-        };
-        if let Some(at) = self.rules.iter().position(is_same) {
+        if let Some(at) = self.rules.iter().position(|other| is_same_rule(other, rule)) {
             return Some(Member::Rule(at));
         }
         let at = self.rules.len();
@@ -340,8 +350,7 @@ impl<'w> Assembler<'w> {
             self.sink.add(too_many(rule.span, RULES_MAX, "collect rules"));
             return None;
         }
-        let id = if is_named(rule) { rule.id.clone() } else { format!("collect[{at}]").into() };
-        self.rules.push(FullRule { id, ..rule.clone() });
+        self.rules.push(FullRule { id: rule_name(rule, at), ..rule.clone() });
         Some(Member::Rule(at))
     }
 

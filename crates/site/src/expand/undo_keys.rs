@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::assemble::{RULES_MAX, is_named, is_same_rule, rule_name};
 use super::declaration::Declaration;
 use super::ends::Target;
 use super::fill::{Made, is_hidden};
@@ -16,7 +17,7 @@ use quorate_base::diag::Diagnostic;
 use quorate_base::spec::rule::Gone;
 use quorate_base::spec::{UndoPolicy, UndoTerms, UndoWhen};
 use quorate_resources::kind;
-use quorate_template::Value;
+use quorate_template::{FullRule, Value};
 
 pub(super) const GONE: &str = "gone";
 /// The keys of a site that this module reads.
@@ -136,7 +137,7 @@ pub(super) fn policy(walk: &Walk<'_>) -> UndoPolicy {
     }
 
     policy.resources.reserve(walk.placed.len());
-    let mut rules = Vec::new();
+    let mut rules: Vec<(&FullRule, UndoWhen, &Arc<[String]>)> = Vec::new();
     for placed in &walk.placed {
         let (around, roles) = &frames[placed.frame];
         let when = placed.declaration.gone.unwrap_or(*around);
@@ -151,23 +152,34 @@ pub(super) fn policy(walk: &Walk<'_>) -> UndoPolicy {
                         terms.roles = all.into_iter().cloned().collect();
                     }
                 }
-                Made::Rule(rule) if when != UndoWhen::Never => rules.push((rule, when, roles)),
+                Made::Rule(rule) if rules.len() < RULES_MAX => {
+                    match rules.iter_mut().find(|(first, ..)| is_same_rule(first, rule)) {
+                        Some((_, least, _)) => *least = when.min(*least),
+                        None => rules.push((rule, when, roles)),
+                    }
+                }
                 _ => {}
             }
         }
     }
 
-    for (rule, when, roles) in rules {
+    for (position, (rule, when, roles)) in rules.into_iter().enumerate() {
+        let is_undone = when == UndoWhen::Gone && matches!(rule.gone, Gone::Undo | Gone::Remove);
         let Some(gather) = &rule.gather else {
-            if when == UndoWhen::Gone && rule.gone == Gone::Undo {
-                policy.rules.insert(rule.id.clone());
+            let name = rule_name(rule, position);
+            if is_undone {
+                policy.rules.insert(name, roles.clone());
+            } else if is_named(rule) {
+                policy.keeping_rules.insert(name);
             }
             continue;
         };
-        // A gathered file stays when its rule leaves the site, so only a rollback undoes it.
-        if gather.id.kind() == "file" && !policy.resources.contains_key(&gather.id) {
-            let terms = UndoTerms { when: UndoWhen::RolledBack, roles: roles.clone() };
-            policy.resources.insert(gather.id.clone(), terms);
+        // Each new export would make a gathered command another one, and run its `undocmd`.
+        let kind = gather.id.kind();
+        let has_undo = kind != "exec" && kind::ledger::of(kind).is_some();
+        if has_undo && when != UndoWhen::Never && !policy.resources.contains_key(&gather.id) {
+            let when = if is_undone { UndoWhen::Gone } else { UndoWhen::RolledBack };
+            policy.resources.insert(gather.id.clone(), UndoTerms { when, roles: roles.clone() });
             policy.gathered.insert(gather.id.clone());
         }
     }

@@ -41,7 +41,7 @@ pub enum Part {
 }
 
 /// Whose labels a condition tests: those of the export, or those of the exporting host.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Whose {
     /// The export.
     Export,
@@ -128,29 +128,34 @@ impl Filter {
     /// Whether the condition could be true for this export. Used before the export's fields are
     /// known.
     pub fn may_hold(&self, subject: &Subject<'_>, me: &ThisHost) -> bool {
-        self.bounds(&Asked { subject, me }).0
+        // The labels of the exporting host may not be known yet either.
+        self.bounds(&Asked { subject, me }, Whose::Host).0
     }
 
-    /// Evaluates the condition before the export's fields are known. Returns two flags: whether the
-    /// condition could be true, and whether it could be false.
-    fn bounds(&self, asked: &Asked<'_>) -> (bool, bool) {
+    /// Whether the condition could be true for an export that is missing from the store. Only its
+    /// address and the labels of its host are known.
+    pub fn may_hold_for_missing(&self, subject: &Subject<'_>, me: &ThisHost) -> bool {
+        self.bounds(&Asked { subject, me }, Whose::Export).0
+    }
+
+    /// Evaluates the condition without the export's fields, and without the `unknown` labels.
+    /// Returns two flags: whether the condition could be true, and whether it could be false.
+    fn bounds(&self, asked: &Asked<'_>, unknown: Whose) -> (bool, bool) {
         match self {
             Filter::All(list) => list.iter().fold((true, false), |(holds, fails), one| {
-                let (may, may_not) = one.bounds(asked);
+                let (may, may_not) = one.bounds(asked, unknown);
                 (holds && may, fails || may_not)
             }),
             Filter::Any(list) => list.iter().fold((false, true), |(holds, fails), one| {
-                let (may, may_not) = one.bounds(asked);
+                let (may, may_not) = one.bounds(asked, unknown);
                 (holds || may, fails && may_not)
             }),
             Filter::Not(one) => {
-                let (may, may_not) = one.bounds(asked);
+                let (may, may_not) = one.bounds(asked, unknown);
                 (may_not, may)
             }
             Filter::Part(Part::Field(_), ..) | Filter::If(_) => (true, true),
-            // The condition could be true or false, because the labels of the exporting host may
-            // not be known yet.
-            Filter::Label(Whose::Host, ..) => (true, true),
+            Filter::Label(whose, ..) if *whose == unknown => (true, true),
             known => {
                 let holds = known.ask(asked).is_none();
                 (holds, !holds)

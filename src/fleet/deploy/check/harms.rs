@@ -166,7 +166,7 @@ impl Checked {
         }
     }
 
-    fn ask_without_undos(&mut self, host: &HostName) {
+    pub(super) fn ask_without_undos(&mut self, host: &HostName) {
         if self.questioned.insert(host.clone()) {
             self.asked_without_undos.insert(host.clone());
         }

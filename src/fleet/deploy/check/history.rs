@@ -17,9 +17,9 @@ use crate::fleet::deploy::source::{self, FileVersion, GitHistory, Since, Source}
 use crate::fleet::known::{Known, read_directory};
 use quorate_base::ident::{HostName, shown};
 use quorate_base::store::Store;
-use quorate_resources::gate::Risk;
 use quorate_exchange::deploy::sealed::SEALED_FILE;
 use quorate_exchange::deploy::{Checkout, Directory};
+use quorate_resources::gate::Risk;
 
 /// How many earlier deploys are fetched in search of a base.
 const EARLIER_MAX: usize = 20;

@@ -1,10 +1,11 @@
 //! Notes what the collecting hosts lose by a change, and how many undos that makes on each host.
 
 use std::cell::LazyCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use super::Checked;
 use super::parts::Part;
+use super::{Checked, parallel};
 use crate::fleet::known::Known;
 use quorate_base::ident::{HostName, ResourceId, shown};
 use quorate_base::spec::rule::mention;
@@ -17,37 +18,83 @@ use quorate_resources::ledger::{self, Hold, Owner};
 use quorate_resources::undo;
 use quorate_template::matching::Globs;
 
+/// The number of the newest deploy, or 0.
+pub(super) fn newest_deploy(known: &Known) -> u64 {
+    known.deploys.iter().next_back().map_or(0, |(id, _)| id)
+}
+
 impl Checked {
-    /// Returns the exports, topics and hosts that this change withdraws.
+    /// Notes what the change withdraws, and which rules of the `collectors` it empties or shrinks.
+    /// Afterwards, the preview shows the guards as they are once the user has confirmed that.
     pub(super) fn note_withdrawals(
         &mut self,
-        preview: &Preview<'_>,
+        preview: &mut Preview<'_>,
         known: &Known,
-        removed_host: Option<&HostName>,
-    ) -> BTreeSet<String> {
-        self.withdrawals = preview.withdrawals(&consent::withdrawn(&known.deploys));
-        let leaving = self.withdrawals.iter().filter(|(_, is_withdrawn)| **is_withdrawn);
-        leaving.map(|(path, _)| path.clone()).chain(removed_host.map(HostName::to_string)).collect()
+        collectors: &[&HostName],
+    ) {
+        let by_deploys = consent::withdrawn(&known.deploys);
+        let mut withdrawn = known.site.withdrawn(&by_deploys, newest_deploy(known));
+        self.withdrawals = preview.withdrawals(&withdrawn);
+
+        let losses = parallel::map(collectors, |(): &mut (), host| preview.rule_losses(host));
+        for (host, losses) in collectors.iter().zip(losses) {
+            for rule in losses.emptied {
+                self.add_harm(host, Risk::EmptiesRule, mention(&shown(&rule)), false);
+            }
+            for rule in losses.shrunk {
+                self.add_harm(host, Risk::ShrinksRule, mention(&shown(&rule)), false);
+            }
+            self.withdrawals.extend(losses.drops.into_iter().map(|entry| (entry, true)));
+        }
+
+        for (path, has_left) in &self.withdrawals {
+            if *has_left {
+                withdrawn.insert(path.clone());
+            } else {
+                withdrawn.remove(path);
+            }
+        }
+        preview.withdrawn = Arc::new(withdrawn);
     }
 
-    /// Notes the collected resources that a host with the site `new` undoes.
+    /// Adds what labels and the policy have withdrawn since the last deploy. The hosts read that
+    /// only until they run the next one.
+    pub(super) fn take_over_withdrawals(&mut self, known: &Known) {
+        for (path, has_left) in known.site.withdrawals_since(newest_deploy(known)) {
+            self.withdrawals.entry(path.clone()).or_insert(has_left);
+        }
+    }
+
+    /// Notes the collected resources that a host undoes when it changes from `old` to `new`.
     pub(super) fn note_uncollected(
         &mut self,
         host: &HostName,
-        new: &Part,
-        withdrawn: &BTreeSet<String>,
+        [old, new]: [&Part; 2],
         preview: &Preview<'_>,
     ) {
-        if withdrawn.is_empty() || new.undo.rules.is_empty() {
-            return;
-        }
-        for (id, from) in preview.uncollected(host, &new.undo.rules) {
-            if from.is_withdrawn(|path| withdrawn.contains(path))
-                && ledger::of(id.kind()).is_some()
-                && !new.undo.forgets(&id.to_string(), &[])
-            {
-                self.uncollected.entry(host.clone()).or_default().push(id);
+        for (id, from) in preview.uncollected(host, &old.undo) {
+            let rule = from.rule.as_str();
+            let roles = &old.undo.rules[rule];
+            let stays = ledger::of(id.kind()).is_none()
+                || new.undo.keeping_rules.contains(rule)
+                || new.undo.forgets(&id.to_string(), roles);
+            if stays {
+                continue;
             }
+
+            let has_lost_rule = new.undo.rules.get(rule) != Some(roles);
+            if has_lost_rule && new.undo.is_emptied(roles) {
+                self.held.entry(host.clone()).or_default().insert(id, Hold::EmptyRole.to_string());
+                continue;
+            }
+            if has_lost_rule {
+                self.lost_rules.entry(host.clone()).or_default().insert(id.clone(), from.rule);
+            }
+            // Only the host knows whether the undo brings back a state from before quorate.
+            if !std::ptr::eq(old, new) {
+                self.ask_without_undos(host);
+            }
+            self.uncollected.entry(host.clone()).or_default().push(id);
         }
     }
 
@@ -55,8 +102,12 @@ impl Checked {
     pub(crate) fn all_undone(&self) -> BTreeMap<HostName, Vec<ResourceId>> {
         let mut all = self.undone.clone();
         for (host, resources) in self.uncollected.iter().filter(|(_, all)| !all.is_empty()) {
-            all.entry(host.clone()).or_default().extend(resources.iter().cloned());
+            // The answer of a host has the resources that its new rules deselect.
+            let answered = self.forecasts.get(host);
+            let is_open = |id: &&ResourceId| answered.is_none_or(|all| !all.contains_key(id));
+            all.entry(host.clone()).or_default().extend(resources.iter().filter(is_open).cloned());
         }
+        all.retain(|_, resources| !resources.is_empty());
         all
     }
 
@@ -83,17 +134,13 @@ impl Checked {
         }
     }
 
-    /// Notes the rules that lose their result, or a part of it through a probable typo.
-    pub(super) fn note_emptied_rules(
+    /// Notes the rules that lose a part of their result through a probable typo.
+    pub(super) fn note_misspelt_rules(
         &mut self,
         host: &HostName,
         preview: &Preview<'_>,
         known: &Known,
     ) {
-        for rule in preview.emptied_rules(host) {
-            self.add_harm(host, Risk::EmptiesRule, mention(&shown(&rule)), false);
-        }
-
         let is_known = |name: &str| {
             let pattern = Globs::new(&[name.to_owned()]);
             pattern.is_ok_and(|glob| known.hosts.keys().any(|host| glob.matches(host.as_str())))
@@ -105,7 +152,7 @@ impl Checked {
         }
     }
 
-    /// No guard keeps the exports of a removed host, and `min_up` no longer counts it.
+    /// `min_up` no longer counts a removed host.
     pub(super) fn note_removal(
         &mut self,
         host: &HostName,
@@ -113,9 +160,6 @@ impl Checked {
         preview: &Preview<'_>,
         known: &Known,
     ) {
-        for rule in preview.shrunk_rules(host) {
-            self.add_harm(host, Risk::ShrinksRule, mention(&shown(&rule)), false);
-        }
         let changes = LazyCell::new(|| preview.changes(host).unwrap_or_default().changes);
         let is_refreshed = |resource: &str| {
             changes.iter().any(|change| {

@@ -14,6 +14,7 @@ mod parts;
 mod returns;
 mod rules;
 mod selectors;
+mod settings;
 mod undos;
 mod warnings;
 
@@ -25,6 +26,7 @@ pub(crate) use self::answers::{ANSWER_LIMIT, HostAnswers};
 pub(crate) use self::describe::shown_command;
 use self::parts::{Part, Parts};
 pub(crate) use self::returns::returning_changes;
+pub(crate) use self::settings::check_settings;
 pub(crate) use self::warnings::host_named;
 use super::source::Source;
 use crate::fleet::CommandError;
@@ -87,8 +89,10 @@ pub(crate) struct Checked {
     /// The largest number of resources that one host may undo, as far as the sites tell.
     pub(crate) most_undone: usize,
     pub(crate) withdrawals: Withdrawals,
-    /// The collected resources that each host undoes, because their exports are withdrawn.
+    /// The collected resources that each host undoes, because their exports are deselected.
     pub(crate) uncollected: BTreeMap<HostName, Vec<ResourceId>>,
+    /// Those of them that leave with their rule, each with the name of that rule.
+    lost_rules: BTreeMap<HostName, BTreeMap<ResourceId, String>>,
     /// The resources of which each host undoes at least a part.
     pub(crate) undone: BTreeMap<HostName, Vec<ResourceId>>,
     /// The resources whose undo each host will hold instead, with the reason.
@@ -290,7 +294,7 @@ pub(crate) async fn check(
     if let Some((_, source)) = change.new {
         checked.note_reverted_commits(store, known, source, &change, &switches).await?;
     }
-    if let Some((id, _)) = change.new.filter(|_| !checked.undone.is_empty()) {
+    if let Some((id, _)) = change.new {
         let before = |host: &HostName| deploys.get(&switches[host].before?);
         checked.blame_selectors(before, &deploys[&id], known);
     }
@@ -371,7 +375,16 @@ fn compare(
     let (mut problems, mut today) = (Vec::new(), None);
     let mut forgotten = undos::Forgotten::default();
     let with_placeholders = LazyCell::new(|| gather::kinds_with_placeholders(&scene));
-    let preview = Preview::of(&scene);
+    let mut preview = Preview::of(&scene);
+    let has_site = |host: &&HostName| {
+        let parts = switches[host].after.and_then(|id| deploys.get(&id));
+        parts.is_some_and(|parts| parts.site_of(host).is_some())
+    };
+    let mut collectors = Vec::from_iter(scene.hosts.keys().filter(has_site));
+    // Between two steps, a rule and its exports may not match yet.
+    collectors.retain(|host| Some(*host) != change.removed_host && change.depth != Depth::OneStep);
+    checked.note_withdrawals(&mut preview, known, &collectors);
+    checked.take_over_withdrawals(known);
     let results = previews(&preview, &scene, change.depth);
     checked.collectors = rules::forecasts(&preview, &results);
     checked.probe_timeouts = preview.probe_timeouts();
@@ -380,7 +393,6 @@ fn compare(
     }
     let mismatches =
         rules::note_mismatches(&preview, &mut checked.collectors, change.new.is_some());
-    let withdrawn = checked.note_withdrawals(&preview, known, change.removed_host);
     let mut stranded = String::new();
     if change.depth != Depth::OneStep {
         checked.note_services(&preview, known);
@@ -408,13 +420,14 @@ fn compare(
         let versions = [before, after].map(|id| deploys.get(&id?));
         checked.note_confirm(&host, versions);
         if let Some(new) = new.filter(|_| Some(&host) != change.removed_host) {
-            checked.note_uncollected(&host, new, &withdrawn, &preview);
+            if let Some(old) = old {
+                checked.note_uncollected(&host, [old, new], &preview);
+            }
             if let Some(removed) = change.removed_host {
                 checked.note_removal(&host, removed, &preview, known);
             }
-            // Between two steps, a rule and its exports may not match yet.
-            if new.is_site && change.depth != Depth::OneStep {
-                checked.note_emptied_rules(&host, &preview, known);
+            if collectors.binary_search(&&host).is_ok() {
+                checked.note_misspelt_rules(&host, &preview, known);
             }
         }
         checked.note_many_undos(&host);

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::parts::Parts;
-use super::{Checked, parallel};
+use super::{Checked, parallel, undos};
 use crate::fleet::deploy::source::shown_path;
 use crate::fleet::known::Known;
 use crate::fleet::select::Nearest;
@@ -108,10 +108,17 @@ impl Checked {
         after: &Parts,
         known: &Known,
     ) {
+        let mut all_undone = self.undone.clone();
+        for (host, resources) in &self.lost_rules {
+            all_undone.entry(host.clone()).or_default().extend(resources.keys().cloned());
+        }
+        if all_undone.is_empty() {
+            return;
+        }
         let hosts = all_hosts(known);
         let mut by_files = BTreeMap::new();
         let mut suspects = Vec::new();
-        for (host, undone) in &self.undone {
+        for (host, undone) in &all_undone {
             let Some(before) = before(host) else { continue };
             let old = before.directory.graph_file(host);
             let new = after.directory.graph_file(host);
@@ -121,7 +128,8 @@ impl Checked {
                     let site = new.and_then(|name| after.sites.get(name));
                     site.map(|site| introduced(site, earlier, &hosts)).unwrap_or_default()
                 });
-            suspects.push(Suspect { host, undone, before, terms: terms.clone() });
+            let lost_rules = self.lost_rules.get(host);
+            suspects.push(Suspect { host, undone, lost_rules, before, terms: terms.clone() });
         }
 
         let causes = parallel::map(&suspects, |(): &mut (), it| it.causes(after, known));
@@ -139,6 +147,8 @@ impl Checked {
 struct Suspect<'a> {
     host: &'a HostName,
     undone: &'a [ResourceId],
+    /// The collected ones among them, each with its rule.
+    lost_rules: Option<&'a BTreeMap<ResourceId, String>>,
     before: &'a Parts,
     terms: Vec<String>,
 }
@@ -186,7 +196,17 @@ impl Suspect<'_> {
 
         let old = self.before.of_host(self.host)?.program.as_ref()?;
         let left = Coverage::of_program(&program).left_of(old);
-        let left: BTreeSet<&ResourceId> = left.iter().map(|spec| &spec.id).collect();
+        let mut left: BTreeSet<&ResourceId> = left.iter().map(|spec| &spec.id).collect();
+        for gather in old.full_rules().filter_map(|rule| rule.gather.as_ref()) {
+            if !undos::still_manages(&program, gather) {
+                left.insert(&gather.id);
+            }
+        }
+        for (id, name) in self.lost_rules.into_iter().flatten() {
+            if program.full_rules().all(|rule| *rule.id != **name) {
+                left.insert(id);
+            }
+        }
         Some(self.undone.iter().filter(|id| !left.contains(id)).collect())
     }
 

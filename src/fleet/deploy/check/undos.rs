@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::parts::Part;
 use quorate_base::ident::{ResourceId, shown};
+use quorate_base::spec::rule::Gather;
 use quorate_base::spec::{UndoWhen, Value};
 use quorate_exchange::deploy::preview::{Difference, ResourceChange};
 use quorate_resources::graph::Program;
@@ -44,13 +45,14 @@ pub(super) fn of(before: &Part, after: Option<&Part>, is_rollback: bool) -> Vec<
         });
     let mut fates = Vec::from_iter(fates);
 
-    if is_rollback {
-        for gather in old.full_rules().filter_map(|rule| rule.gather.as_ref()) {
-            let path = path_of(&gather.id, gather.fields.get("path"));
-            if before.undo.gathered.contains(&gather.id) && !manages_file(new, path) {
-                let what = Difference::Undone { is_partial: true };
-                fates.push(ResourceChange { id: gather.id.clone(), what });
-            }
+    for gather in old.full_rules().filter_map(|rule| rule.gather.as_ref()) {
+        let Some(terms) = before.undo.resources.get(&gather.id) else { continue };
+        let is_forgotten =
+            after.is_some_and(|part| part.undo.forgets(&gather.id.to_string(), &terms.roles));
+        let is_due = (is_rollback || terms.when == UndoWhen::Gone) && !is_forgotten;
+        if is_due && before.undo.gathered.contains(&gather.id) && !still_manages(new, gather) {
+            let what = Difference::Undone { is_partial: true };
+            fates.push(ResourceChange { id: gather.id.clone(), what });
         }
     }
     fates
@@ -69,11 +71,15 @@ fn path_of<'a>(id: &'a ResourceId, field: Option<&'a Value>) -> &'a str {
     }
 }
 
-/// Whether a program declares or gathers the file at `path`.
-fn manages_file(program: &Program, path: &str) -> bool {
+/// Whether a program declares or gathers the resource of `gather`. A file counts by its path.
+pub(super) fn still_manages(program: &Program, gather: &Gather) -> bool {
     let declared = program.resources.iter().map(|it| (&it.id, it.fields.get("path")));
     let gathered = program.full_rules().filter_map(|rule| rule.gather.as_ref());
     let mut all = declared.chain(gathered.map(|it| (&it.id, it.fields.get("path"))));
+    if gather.id.kind() != "file" {
+        return all.any(|(id, _)| *id == gather.id);
+    }
+    let path = path_of(&gather.id, gather.fields.get("path"));
     all.any(|(id, field)| id.kind() == "file" && path_of(id, field) == path)
 }
 
@@ -94,10 +100,18 @@ impl Forgotten {
         let Some(before) = before else { return };
         self.entries.extend(entries.iter().cloned());
         self.known.extend(before.undo.forget.iter().cloned());
+        // The exports decide the names of collected resources, so any name of their kind may exist.
+        let rules = before.program.iter().flat_map(|program| program.full_rules());
+        for kind in rules.filter(|rule| rule.gather.is_none()).flat_map(|rule| &rule.kinds) {
+            let start = format!("{kind}[");
+            self.known.extend(entries.iter().filter(|entry| entry.starts_with(&start)).cloned());
+        }
         for part in [before, after] {
             let resources = part.program.iter().flat_map(|program| &program.resources);
             let roles = part.undo.resources.values().flat_map(|terms| terms.roles.iter().cloned());
-            let names = resources.map(|spec| spec.id.to_string()).chain(roles);
+            let roles = roles.chain(part.undo.rules.values().flat_map(|all| all.iter().cloned()));
+            let ids = resources.map(|spec| &spec.id).chain(&part.undo.gathered);
+            let names = ids.map(ResourceId::to_string).chain(roles);
             self.known.extend(names.filter(|name| entries.contains(name)));
         }
     }

@@ -155,21 +155,6 @@ impl Preview<'_> {
         all.into_values().collect()
     }
 
-    /// The rules of a host that the change takes below their `min`, but not to nothing.
-    pub fn shrunk_rules(&self, host: &HostName) -> Vec<Arc<str>> {
-        let program = &self.scene.hosts[host].after;
-        let mut rules = self.rules_with(host, program, |rule| rule.expect.min > 1);
-        if !rules.is_empty() {
-            let [old, new] =
-                [&self.before, &self.after].map(|it| self.published_selection(host, program, it));
-            rules.retain(|rule| {
-                let [old, new] = [&old, &new].map(|all| all.get(&rule.id).map_or(0, Vec::len));
-                0 < new && new < old && new < rule.expect.min
-            });
-        }
-        rules.into_iter().map(|rule| rule.id).collect()
-    }
-
     /// The longest `timeout` among the probes of each host that has any after the deploy.
     pub fn probe_timeouts(&self) -> BTreeMap<HostName, Duration> {
         let mut all = BTreeMap::new();

@@ -207,6 +207,7 @@ impl BackwardRollout {
         self.collectors = CollectorHistory::new(plan.collectors);
 
         let RollbackCause::Asked(request) = self.cause else {
+            crate::deploy::consent::remove_confirmed_drops(&mut self.seen.withdrawals);
             context.report(RolloutProgress::TurningBack(plan.harms));
             self.leave_out_unreached_hosts();
             return Ok(RollbackPreparation::Begin);

@@ -3,7 +3,8 @@
 //!
 //! It does not matter why the result has shrunk, so the guard also keeps exports that the rule no
 //! longer selects. But it never stands in the way of a revocation:
-//! - The policy, a decommission and the export's `to` apply to the kept exports too.
+//! - It keeps no export of a removed host, and none whose loss a person has confirmed.
+//! - The policy and the export's `to` apply to the kept exports too, unless none would be left.
 //! - A rule that [grants access](grants_access) keeps no export that it has deselected.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -161,7 +162,14 @@ impl Guard {
         found: Vec<Arc<Export>>,
     ) -> Option<Violation> {
         let expect = rule.declared.expect;
-        let Some(problem) = self.count(expect, found.len(), context.now) else {
+        let mut problem = self.count(expect, found.len(), context.now);
+        let is_shrinking =
+            matches!(problem, Some(Problem::TooFew { .. } | Problem::SuddenDrop { .. }));
+        if is_shrinking && self.is_loss_confirmed(context, &rule.declared, &found) {
+            self.is_overruled = true;
+            problem = self.count(expect, found.len(), context.now);
+        }
+        let Some(problem) = problem else {
             self.accept(expect, found);
             return None;
         };
@@ -183,7 +191,7 @@ impl Guard {
                 drop_displaced(&mut usable, &found);
             }
             earlier_count = usable.iter().filter(|(export, _)| has(accepted, export)).count();
-            // A policy with a mistake must not empty the list that the guard protects.
+            // A policy that nobody has confirmed must not empty the list that the guard protects.
             if !usable.is_empty() || accepted.is_empty() || has_revoked {
                 applied = Some(usable);
             }
@@ -207,6 +215,22 @@ impl Guard {
             kept_hosts,
             found_hosts,
         })
+    }
+
+    /// Whether a person has confirmed the loss of each accepted export that is missing. That counts
+    /// like `quorate collect accept`.
+    fn is_loss_confirmed(
+        &self,
+        context: &Context<'_>,
+        rule: &FullRule,
+        found: &[Arc<Export>],
+    ) -> bool {
+        let accepted: Vec<&Address> = match &self.accepted {
+            Some(exports) => exports.iter().map(|export| &export.address).collect(),
+            None => self.addresses.iter().flat_map(|all| all.iter()).collect(),
+        };
+        let missing = Vec::from_iter(accepted.into_iter().filter(|one| !has_address(found, one)));
+        !missing.is_empty() && missing.iter().all(|one| context.is_drop_confirmed(&rule.id, one))
     }
 
     /// Notes the present number of exports, and says how it violates `expect`.
@@ -241,10 +265,16 @@ impl Guard {
         rule: &FullRule,
         found: &[Arc<Export>],
     ) -> bool {
+        let is_revoked = |address: &Address| {
+            context.site.is_decommissioned(&address.from)
+                || (!has_address(found, address) && context.is_drop_confirmed(&rule.id, address))
+        };
         let mut is_whole = true;
+        let mut has_revoked = false;
         let mut exports = match (self.accepted.take(), &self.addresses) {
             (Some(accepted), _) => accepted,
             (None, Some(addresses)) => {
+                has_revoked = addresses.iter().any(is_revoked);
                 is_whole = addresses.iter().all(|address| context.export_at(address).is_some());
                 addresses.iter().filter_map(|address| context.export_at(address)).cloned().collect()
             }
@@ -252,6 +282,7 @@ impl Guard {
         };
 
         let count = exports.len();
+        exports.retain(|export| !is_revoked(&export.address));
         if grants_access(rule) {
             let is_selected = |export: &Arc<Export>| {
                 context.selecting(export, true).iter().any(|other| other.name() == rule.id)
@@ -260,7 +291,7 @@ impl Guard {
                 is_selected(export) && context.export_at(&export.address).is_none_or(is_selected)
             });
         }
-        let has_revoked = exports.len() < count;
+        has_revoked |= exports.len() < count;
         // Nothing is left to protect, and the new exports are better than none.
         if has_revoked && exports.is_empty() && self.has_shrunk {
             exports = found.to_vec();
@@ -291,7 +322,11 @@ impl Guard {
 
 /// Whether a list that is sorted by address has any version of this export.
 fn has(exports: &[Arc<Export>], export: &Export) -> bool {
-    exports.binary_search_by(|other| other.address.cmp(&export.address)).is_ok()
+    has_address(exports, &export.address)
+}
+
+fn has_address(exports: &[Arc<Export>], address: &Address) -> bool {
+    exports.binary_search_by(|other| other.address.cmp(address)).is_ok()
 }
 
 /// Returns the `found` exports together with the missing ones of `accepted`. A found export also

@@ -35,6 +35,7 @@ mod awaited;
 mod checks;
 mod conflicts;
 mod delays;
+pub mod deselection;
 mod export;
 mod faulty;
 mod first_results;
@@ -178,6 +179,8 @@ pub struct Collector {
     pub first_results: FirstResults,
     /// The templates to gather with instead of those of the rules, which wait for a turn.
     pub kept_templates: KeptTemplates,
+    /// What people have withdrawn. The guards read its [confirmed drops](deselection).
+    pub withdrawn: Arc<BTreeSet<String>>,
     local: Arc<LocalIndex>,
     /// Instructions for removing collected resources later, with one entry for each resource. The
     /// agent saved this list before it restarted. The collector applies an entry when no host
@@ -224,6 +227,7 @@ impl Collector {
 
         let program = self.program_here(input.program);
         let context = Context::new(now, &input, &program, &self.rules, &self.local);
+        let context = Context { withdrawn: &self.withdrawn, ..context };
         let judge = |export: &Export| context.judge(export, &mut Trace::default());
         let (judged, mut replaced) = self.judgements.update(input.exports, judge);
         let present = (&*self.rules, &self.judgements);
@@ -459,6 +463,8 @@ struct Context<'a> {
     exports: &'a [Arc<Export>],
     applied: &'a [Collected],
     awaited: &'a [AwaitedExport],
+    /// See [`Collector::withdrawn`].
+    withdrawn: &'a BTreeSet<String>,
     known: KnownExports,
     now: Duration,
 }
@@ -474,7 +480,21 @@ impl<'a> Context<'a> {
         local: &'a LocalIndex,
     ) -> Self {
         let Input { me, site, exports, applied, awaited, known, .. } = *input;
-        Context { me, site, rules, program, local, exports, applied, awaited, known, now }
+        static NOTHING: BTreeSet<String> = BTreeSet::new();
+        let withdrawn = &NOTHING;
+        Context {
+            me,
+            site,
+            rules,
+            program,
+            local,
+            exports,
+            applied,
+            awaited,
+            withdrawn,
+            known,
+            now,
+        }
     }
 }
 

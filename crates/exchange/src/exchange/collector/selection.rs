@@ -1,31 +1,46 @@
 //! Tells a plan and the ledger which exports each rule can use, whatever its guard makes of their
 //! number.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::deselection::digest_of_labels;
 use super::judgements::Verdict;
 use super::{Collector, Input, Rule};
 use crate::exchange::Address;
 use quorate_base::ident::ResourceId;
-use quorate_resources::ledger::CollectedFrom;
+use quorate_base::spec::UndoPolicy;
+use quorate_resources::ledger::{CollectedFrom, SelectionBasis};
 
 impl Collector {
-    /// The resources that these rules make of single exports, each with its source.
-    pub fn sources(&self, rules: &BTreeSet<Arc<str>>) -> BTreeMap<ResourceId, CollectedFrom> {
+    /// The resources that the rules of `policy` make of single exports, each with its source.
+    pub fn sources(&self, policy: &UndoPolicy) -> BTreeMap<ResourceId, CollectedFrom> {
         let mut all: BTreeMap<ResourceId, CollectedFrom> = BTreeMap::new();
-        if rules.is_empty() {
+        let Some((me, site)) = self.place.as_ref().filter(|_| !policy.rules.is_empty()) else {
             return all;
-        }
+        };
+        let mut digests = BTreeMap::new();
         for (export, verdicts) in self.judgements.all() {
             for verdict in verdicts.iter() {
                 let Verdict::Taken(at, made) = verdict else { continue };
                 let rule = self.rules.all[*at].name();
-                if rules.contains(&rule) {
-                    let new = || CollectedFrom { rule: rule.to_string(), exports: Vec::new() };
-                    let [_, path] = export.address.paths();
-                    all.entry(made.id.clone()).or_insert_with(new).exports.push(path);
+                if !policy.rules.contains_key(&rule) {
+                    continue;
+                }
+
+                let new = || CollectedFrom { rule: rule.to_string(), ..CollectedFrom::default() };
+                let from = all.entry(made.id.clone()).or_insert_with(new);
+                let [_, path] = export.address.paths();
+                from.exports.push(path);
+                let basis = from.selected_with.get_or_insert_with(|| SelectionBasis {
+                    labels: BTreeMap::new(),
+                    policy: site.policy_revision,
+                });
+                for host in [&me.host, &export.address.from] {
+                    let digest =
+                        digests.entry(host).or_insert_with(|| digest_of_labels(&site.labels(host)));
+                    basis.labels.extend(digest.clone().map(|digest| (host.to_string(), digest)));
                 }
             }
         }

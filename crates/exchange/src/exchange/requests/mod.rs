@@ -14,6 +14,7 @@ use serde_json::Value as Json;
 
 use self::listing::Row;
 use crate::locks::LockRow;
+use quorate_base::store::host_settings::HostWithdrawals;
 
 /// A request to the agent. The agent answers it once, and may take up to [`PATIENCE`] (one minute).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,6 +30,13 @@ pub enum Request {
         set: BTreeMap<String, String>,
         /// Labels to remove.
         unset: Vec<String>,
+    },
+    /// Records what a change of labels or of the policy does to the exports of a host.
+    NoteWithdrawals {
+        /// The name of the exporting host.
+        host: String,
+        /// The exports that leave or return.
+        withdrawals: HostWithdrawals,
     },
     /// Takes a host out of service, so that its exports are ignored.
     Decommission {

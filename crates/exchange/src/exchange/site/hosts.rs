@@ -22,6 +22,8 @@ pub struct Site {
     pub complete: bool,
     /// The policy on exports.
     pub policy: Policy,
+    /// The store revision at which the policy was set, or 0.
+    pub policy_revision: i64,
     /// The labels and status of each host, such as whether the host is decommissioned.
     pub hosts: BTreeMap<HostName, HostInfo>,
     /// The store revision at which etcd began to authenticate all writers. `None` if authentication
@@ -41,6 +43,29 @@ impl Site {
     /// Whether a host is decommissioned.
     pub fn is_decommissioned(&self, host: &HostName) -> bool {
         self.hosts.get(host).is_some_and(|info| info.decommissioned)
+    }
+
+    /// What changes of labels and of the policy have withdrawn or brought back, unless the deploy
+    /// with this number has taken that into its own record.
+    pub fn withdrawals_since(&self, deploy: u64) -> impl Iterator<Item = (&String, bool)> {
+        let records = self.hosts.values().filter_map(|info| info.withdrawals.as_ref());
+        let current = records.filter(move |record| record.after_deploy >= deploy);
+        current.flat_map(|record| &record.exports).map(|(path, has_left)| (path, *has_left))
+    }
+
+    /// All that people have withdrawn: `by_deploys`, as far as [`Site::withdrawals_since`] has not
+    /// brought it back, what that has withdrawn itself, and the names of the removed hosts.
+    pub fn withdrawn(&self, by_deploys: &BTreeSet<String>, deploy: u64) -> BTreeSet<String> {
+        let mut all = by_deploys.clone();
+        for (path, has_left) in self.withdrawals_since(deploy) {
+            if has_left {
+                all.insert(path.clone());
+            } else {
+                all.remove(path);
+            }
+        }
+        all.extend(self.decommissioned().iter().map(HostName::to_string));
+        all
     }
 
     /// The labels of a host.
@@ -123,14 +148,16 @@ impl SiteRecords {
         let host = |(key, entry): (&String, &Entry)| {
             let record = HostSettings::in_effect(&entry.value)?;
             let labels = record.labels().clone();
-            Some((
-                host_settings::host_of(key)?,
-                HostInfo { labels, decommissioned: record.decommissioned, authenticated: false },
-            ))
+            let HostSettings { decommissioned, former_labels, withdrawals, .. } = record;
+            let authenticated = false;
+            let info =
+                HostInfo { labels, authenticated, decommissioned, former_labels, withdrawals };
+            Some((host_settings::host_of(key)?, info))
         };
         Site {
             complete: self.hosts && self.policy,
             policy: policy.map_or(Policy::Absent, |entry| Policy::decode(&entry.value)),
+            policy_revision: policy.map_or(0, |entry| entry.revision),
             hosts: self.entries.iter().filter_map(host).collect(),
             proved: None,
             lacks_auth_choice: false,
@@ -145,6 +172,19 @@ mod tests {
 
     fn entry(key: String, value: &[u8]) -> Entry {
         Entry { key, value: value.to_vec(), revision: 1, lease: None }
+    }
+
+    #[test]
+    fn withdrawals_of_a_label_count_until_the_next_deploy() {
+        let stored = include_bytes!("../../../../../tests/compat/host-1-withdrawals.json");
+        assert_eq!(HostSettings::decode(stored).unwrap().encode(), stored.trim_ascii());
+
+        let mut records = SiteRecords::default();
+        records.apply(vec![Change::Put(entry(format!("{PREFIX}h/w1"), stored))]);
+        let by_deploys = BTreeSet::from(["w1/default/kv".to_owned()]);
+        let withdrawn = |deploy| Vec::from_iter(records.grants().withdrawn(&by_deploys, deploy));
+        assert_eq!(withdrawn(3), ["w1/default/file/a", "w1/default/file/a -> pool"]);
+        assert_eq!(withdrawn(4), ["w1/default/kv"]);
     }
 
     #[test]

@@ -198,7 +198,7 @@ fn rule_key(key: &str) -> Value {
         }
         "gone" => json!({"enum": ["forget", "freeze", "remove", null],
             "description": "what to do with a resource whose export has disappeared; by default, a \
-                site undoes it if a deploy has withdrawn the export, or if its host is removed"}),
+                site undoes it if a person has deselected the export"}),
         "expect" => {
             let one = |key: &str| match key {
                 "max_drop" => json!({"type": "string", "pattern": "^[0-9]+ *%$",

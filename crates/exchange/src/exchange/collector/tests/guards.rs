@@ -135,7 +135,35 @@ fn decommissioned_host_leaves_a_list_below_its_minimum() {
     lb.restart(2);
     assert_eq!(lb.list(0, &["b"]), Some("b "));
     lb.site.hosts.insert(host("b"), decommissioned);
-    assert_eq!(lb.list(1, &[]), None, "the file is not emptied");
+    assert_eq!(lb.list(1, &[]), Some(""));
+}
+
+#[test]
+fn host_that_is_expelled_during_a_restart_leaves_the_list() {
+    let mut lb = Host::new(&format!("rule: r, expect: {{min: 1}}, {GATHER}"));
+    lb.sees(0, &["a"]);
+    lb.restart(1);
+    lb.site.hosts.insert(host("a"), HostInfo { decommissioned: true, ..HostInfo::default() });
+    assert_eq!(lb.list(0, &[]), Some(""));
+}
+
+#[test]
+fn guard_keeps_only_exports_whose_loss_is_unconfirmed() {
+    let confirm = |lb: &mut Host, host: &str| {
+        let entry = deselection::confirmed_drop(&format!("{host}/default/file"), "r");
+        Arc::make_mut(&mut lb.collector.withdrawn).insert(entry);
+    };
+    for expect in ["min: 3", "max_drop: 10%"] {
+        let mut lb = Host::new(&format!("rule: r, expect: {{{expect}}}, {GATHER}"));
+        lb.sees(0, &["a", "b", "c"]);
+        confirm(&mut lb, "a");
+        assert_eq!(lb.list(1, &["a", "b", "c"]), Some("a b c "));
+        assert_eq!(lb.list(2, &["c"]), Some("b c "), "{expect}");
+        confirm(&mut lb, "b");
+        assert_eq!(lb.list(3, &["c"]), Some("c "), "{expect}");
+        assert_eq!(lb.last.problems, Problems::default());
+        assert_eq!(lb.list(4, &[]), Some("c "), "the guard still protects the rest");
+    }
 }
 
 #[test]

@@ -12,6 +12,7 @@ use quorate_resources::kind::file::result_path;
 use quorate_site::yaml;
 
 mod conflicts;
+mod deselecting;
 mod each_kind;
 mod exporting;
 mod guards;
