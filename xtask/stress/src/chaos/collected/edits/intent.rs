@@ -50,7 +50,7 @@ impl Intent {
         }
     }
 
-    fn selects_all(&self) -> bool {
+    pub(super) fn selects_all(&self) -> bool {
         self.mislabelled.is_empty() && self.site.outside_group.is_empty()
     }
 

@@ -121,9 +121,9 @@ impl Judge {
         // During the first deploy, the lists fill up.
         self.action.as_ref()?;
         let is_guarded = Service::GUARDED.contains(&service);
-        let is_accepted =
-            self.before.accepted.contains(&host) || self.intent.accepted.contains(&host);
-        if is_guarded && !is_accepted && entries.len() < self.guard_min() {
+        // The operator confirms each change that deselects hosts.
+        let is_confirmed = !self.before.selects_all() || !self.intent.selects_all();
+        if is_guarded && !is_confirmed && entries.len() < self.guard_min() {
             return Some(Breach::BrokeGuard);
         }
 
@@ -177,7 +177,8 @@ impl Judge {
             if self.intent.dead.contains(&host) {
                 continue;
             }
-            let is_held = Service::GUARDED.contains(&service)
+            // Two changes can exceed `max_drop` together, although neither has needed confirmation.
+            let is_held = service == Service::Monitor
                 && wanted.len() < self.guard_min()
                 && !self.intent.accepted.contains(&host);
             let place = format!("{} on h{host} has {} on disk", service.name(), listed(written));
@@ -221,12 +222,13 @@ mod tests {
     }
 
     #[test]
-    fn guard_holds_until_the_drop_is_accepted_on_that_host() {
-        let accepted = |host| [Action::Mislabel(vec![2, 3]), Action::Accept(host)];
-        assert_eq!(breaches(&accepted(2), &["balancer h1 h1:0"]), [Breach::BrokeGuard]);
-        assert_eq!(breaches(&accepted(1), &["balancer h1 h1:0"]), []);
+    fn guard_gives_way_only_to_a_confirmed_loss() {
+        let release = [Action::Deploy(Edit::Release, Pace::AtOnce)];
+        assert_eq!(breaches(&release, &["balancer h1 h1:0"]), [Breach::BrokeGuard]);
+        let confirmed = [Action::Mislabel(vec![2, 3])];
+        assert_eq!(breaches(&confirmed, &["balancer h1 h1:0"]), []);
         let returned = ["balancer h1 h1:0", "balancer h1 h1:0 h2:0"];
-        assert_eq!(breaches(&accepted(1), &returned), [Breach::WentBack]);
+        assert_eq!(breaches(&confirmed, &returned), [Breach::WentBack]);
     }
 
     #[test]

@@ -20,6 +20,7 @@ use crate::chaos::programs::Programs;
 use crate::processes::agent::Agent;
 use crate::processes::free_port;
 
+const CONFIRM: &str = "--confirm=all";
 /// The flag for [`Pace::InSteps`].
 const STEPS: &str = "--steps=1,2,all";
 /// The exit code of a deploy that selects hosts with an older agent.
@@ -150,7 +151,7 @@ impl<'a> Operator<'a> {
         let names: Vec<String> = hosts.iter().map(|host| format!("h{host}")).collect();
         let mut words = vec!["host", "label"];
         words.extend(names.iter().map(String::as_str));
-        words.extend([label, &self.seeds]);
+        words.extend([label, CONFIRM, &self.seeds]);
         self.insist(&words)
     }
 
@@ -163,7 +164,7 @@ impl<'a> Operator<'a> {
 
     fn roll_out(&mut self, subject: &str, pace: Pace, wanted_code: i32) -> anyhow::Result<()> {
         let wait = format!("--wait={}", RECOVERY_LIMIT.as_secs());
-        let mut words = vec!["deploy", subject, &wait, &self.seeds];
+        let mut words = vec!["deploy", subject, &wait, CONFIRM, &self.seeds];
         if pace == Pace::InSteps {
             words.push(STEPS);
         }
