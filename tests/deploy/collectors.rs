@@ -193,18 +193,18 @@ fn predicted_hold_fails_no_step() {
 #[ignore = "needs etcd"]
 fn unpredicted_hold_stops_the_rollout() {
     // The plan counts on the export of h3, but a failure keeps it from being published.
+    // Another export of that kind hides this from the plan.
+    let other = "{name: other, hosts: [h3], any: x, export: true}";
     let site = with_key("expect: {min: 1}")
-        .replace("[h2, h3]", "[h2]")
-        .replace("export: true", "export: true, after: 'exec[start]'")
+        .replace("export: true}", &format!("export: true, after: 'exec[start]'}}, {other}"))
         .replace("  exec:\n", "  exec:\n  - {name: start, cmd: 'test {{ me.host }} != h3'}\n");
     let cluster = Cluster::new();
     hook(&cluster, "");
     cluster.write("site.yaml", &site);
     cluster.deploy(&[]).exits(6);
     cluster.gets("h1", "list", "h2:p80 ");
-    cluster.write("site.yaml", &site.replace("[h2]", "[h3]"));
-    let moved = cluster.deploy(&STEPS).exits(6);
-    moved.says("which the plan did not predict").says("rolled back");
+    cluster.write("site.yaml", &site.replace("[h2, h3]", "[h3]"));
+    cluster.deploy(&STEPS).exits(6).says("which the plan did not predict").says("rolled back");
 }
 
 #[test]

@@ -38,7 +38,8 @@ fn rule(rest: &str) -> String {
 }
 
 fn set_grants(cluster: &Cluster, grants: &str) {
-    on_h1(cluster, &["host", "label", "h1", &format!("grants={grants}")]).exits(0);
+    let label = format!("grants={grants}");
+    on_h1(cluster, &["host", "label", "h1", &label, "--confirm", "all"]).exits(0);
 }
 
 #[test]

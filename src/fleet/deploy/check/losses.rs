@@ -116,7 +116,7 @@ impl Checked {
         let Some(uncollected) = self.uncollected.get(host) else { return };
         for change in changes.iter_mut().filter(|change| change.what == Difference::Dropped) {
             if uncollected.binary_search(&change.id).is_ok() {
-                change.what = Difference::Removed;
+                change.what = Difference::Undone { is_partial: false };
             }
         }
     }

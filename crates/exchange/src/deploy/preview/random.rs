@@ -240,7 +240,7 @@ async fn site(store: &MemoryStore, dice: &mut Dice) -> Arc<Site> {
 
 /// The graph that the preview expects each host to run after the deploy.
 fn graphs(scene: &Scene) -> BTreeMap<HostName, Result<Arc<Graph>, Vec<Diagnostic>>> {
-    let after = exports(scene, |one| &one.after);
+    let after = exports(scene, &scene.site, |one| &one.after);
     let one = |(host, programs): (&HostName, &Programs)| {
         let planner = &mut Planner::default();
         let settled = settled(planner, scene, host, &programs.after, &after, Duration::ZERO);
