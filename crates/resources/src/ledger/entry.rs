@@ -136,7 +136,7 @@ pub struct Entry {
     pub may_lock_out: bool,
     /// The resources of the other sites on this machine that claim the part too.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) sharers: Vec<Owner>,
+    pub sharers: Vec<Owner>,
     #[serde(flatten)]
     pub owner: SharedOwner,
 }
