@@ -8,6 +8,7 @@ use super::losses::newest_deploy;
 use super::parts::Parts;
 use crate::fleet::CommandError;
 use crate::fleet::known::{Known, read_directory};
+use quorate_base::diag::Diagnostic;
 use quorate_base::ident::HostName;
 use quorate_base::store::Store;
 use quorate_base::store::host_settings::HostWithdrawals;
@@ -60,8 +61,10 @@ pub(crate) async fn check_settings(
         for host in hosts {
             let Some(old) = before.of_host(&host) else { continue };
             let Some(program) = &old.program else { continue };
-            // A host whose site fails with the new labels keeps its last program.
-            let new = after.of_host(&host).filter(|_| relabelled.contains(&host));
+            // A declaration that fails with the new labels keeps its exports.
+            let new = after.of_host(&host).filter(|part| {
+                relabelled.contains(&host) && !part.findings.iter().any(Diagnostic::is_error)
+            });
             let new_program = new.and_then(|part| part.program.as_ref()).unwrap_or(program);
             let programs = Programs { before: program.clone(), after: new_program.clone() };
             if old.is_site {
