@@ -109,11 +109,17 @@ pub struct Finding {
     pub message: String,
     /// Whether every evaluation fails that reaches this place.
     pub always_fails: bool,
+    /// Whether the result cannot be meant, so that a new site is rejected.
+    pub is_mistake: bool,
 }
 
 impl Finding {
     pub(super) fn warning(line: usize, message: &str) -> Self {
-        Finding { line, message: message.to_owned(), always_fails: false }
+        Finding { line, message: message.to_owned(), always_fails: false, is_mistake: false }
+    }
+
+    pub(super) fn mistake(line: usize, message: &str) -> Self {
+        Finding { is_mistake: true, ..Finding::warning(line, message) }
     }
 }
 

@@ -22,11 +22,20 @@ pub enum Use {
     /// The left side of `or`, for which "0" is a usual text.
     Fallback,
     Printed,
+    /// Compared with a fact that is a string.
+    EqualsStringFact,
+    /// Compared with a fact that is a number.
+    EqualsNumberFact,
 }
 
 impl Use {
     pub fn is_surprising(self, value: &Value) -> bool {
-        self.surprises(&value.into())
+        match (self, value) {
+            (Use::EqualsStringFact, Value::Int(_) | Value::Float(_)) => true,
+            (Use::EqualsNumberFact, Value::Str(text)) => text.parse::<i64>().is_ok(),
+            (Use::EqualsStringFact | Use::EqualsNumberFact, _) => false,
+            _ => self.surprises(&value.into()),
+        }
     }
 
     pub(super) fn surprises(self, value: &Val<'_>) -> bool {
@@ -42,7 +51,38 @@ impl Use {
             Use::Printed => {
                 "an unquoted yes, no, on or off prints as True or False; quote the value"
             }
+            Use::EqualsStringFact => {
+                "this fact is a string, so it never equals a number; put the number in quotes"
+            }
+            Use::EqualsNumberFact => {
+                "this fact is a number, so it never equals a string; remove the quotes"
+            }
             _ => "a text such as \"false\", \"no\" or \"0\" counts as true; add `| bool`",
+        }
+    }
+
+    /// The use of a value that is compared with `side`, if that is a fact with a known type.
+    fn beside_fact(side: &Type<'_>) -> Option<Use> {
+        let Type::Site(path) = side else { return None };
+        let name = match path[..] {
+            [Some("me"), Some("facts"), Some(name)] | [Some("ansible_facts"), Some(name)] => name,
+            [Some(name)] => name.strip_prefix("ansible_")?,
+            _ => return None,
+        };
+        match name {
+            "cpus" | "memory_mb" => Some(Use::EqualsNumberFact),
+            "arch" | "ip" | "ip6" | "kernel" | "os" | "os_codename" | "os_version" => {
+                Some(Use::EqualsStringFact)
+            }
+            "distribution_version" | "distribution_major_version" => Some(Use::EqualsStringFact),
+            _ => None,
+        }
+    }
+
+    fn finding(self, line: usize) -> Finding {
+        match self {
+            Use::EqualsStringFact | Use::EqualsNumberFact => Finding::mistake(line, self.warning()),
+            _ => Finding::warning(line, self.warning()),
         }
     }
 }
@@ -160,7 +200,7 @@ pub(crate) fn of_site(
     let is_printed = is_printed || compiled.single().is_none();
     let uses = uses.iter().filter(|(.., usage)| is_printed || *usage != Use::Printed);
     let uses = uses.filter(|(_, path, usage)| is_surprising(path, *usage));
-    found.extend(uses.map(|(line, _, usage)| Finding::warning(*line, usage.warning())));
+    found.extend(uses.map(|(line, _, usage)| usage.finding(*line)));
     sorted(compiled, found)
 }
 
@@ -220,7 +260,8 @@ impl<'t> Lint<'t> {
     /// Reports what only plain files lack. A site reports its errors for each host.
     fn report(&mut self, always_fails: bool, message: impl Into<String>) {
         if self.dialect == Dialect::Plain {
-            self.found.push(Finding { line: self.line, message: message.into(), always_fails });
+            self.found
+                .push(Finding { always_fails, ..Finding::warning(self.line, &message.into()) });
         }
     }
 
@@ -522,8 +563,39 @@ impl<'t> Lint<'t> {
         }
     }
 
+    /// Reports a fact that can never equal `other`, or an item of it if `op` is `in`.
+    fn compare_fact(&mut self, op: Op, fact: (&Expr, &Type<'t>), other: (&Expr, &Type<'t>)) {
+        let Some(usage) = Use::beside_fact(fact.1) else { return };
+        // `me.facts.os_version | default(0) == 0` tests for a missing fact.
+        if let (Expr::Default(parts), Expr::Is(value)) = (fact.0, other.0)
+            && matches!(&parts[1], Expr::Is(fallback) if fallback == value)
+        {
+            return;
+        }
+
+        let is_wrong = |expr: &Expr| matches!(expr, Expr::Is(value) if usage.is_surprising(value));
+        let has_wrong_literal = match other.0 {
+            Expr::Is(Value::List(items)) => items.iter().any(|item| usage.is_surprising(item)),
+            Expr::List(items) => items.iter().any(is_wrong),
+            single => op == Op::Equal && is_wrong(single),
+        };
+        if has_wrong_literal {
+            self.found.push(usage.finding(self.line));
+        } else if op == Op::In {
+            self.used(&other.1.clone().item(), usage);
+        } else {
+            self.used(other.1, usage);
+        }
+    }
+
     fn both(&mut self, op: Op, sides: &'t [Expr; 2]) -> Type<'t> {
         let (left, right) = (self.expr(&sides[0]), self.expr(&sides[1]));
+        if matches!(op, Op::Equal | Op::In) {
+            self.compare_fact(op, (&sides[0], &left), (&sides[1], &right));
+        }
+        if op == Op::Equal {
+            self.compare_fact(op, (&sides[1], &right), (&sides[0], &left));
+        }
         let is_defaulted = sides.iter().any(|side| matches!(side, Expr::Default(_)));
         let (op, right) = match (op, right) {
             (Op::In, Type::List(item)) => (Op::Equal, *item),

@@ -127,10 +127,15 @@ impl Source {
                     });
                 for found in findings {
                     let span = text.place_of_line(found.line, &self.sources);
-                    all.insert((span.start, found.message), span);
+                    let diagnostic = if found.is_mistake {
+                        Diagnostic::mistake(span, &found.message)
+                    } else {
+                        Diagnostic::warning(span, &found.message)
+                    };
+                    all.insert((span.start, found.message), diagnostic);
                 }
             });
         }
-        all.into_iter().map(|((_, message), span)| Diagnostic::warning(span, message)).collect()
+        all.into_values().collect()
     }
 }

@@ -41,7 +41,7 @@ impl Findings {
 
     /// Adds the findings about the template or expression at `span`.
     pub(crate) fn add_template(&mut self, lead: &str, span: Span, findings: Vec<Finding>) {
-        for Finding { line, message, always_fails } in findings {
+        for Finding { line, message, always_fails, .. } in findings {
             let line = if line > 1 { format!(" (template line {line})") } else { String::new() };
             let message = format!("{lead}: {message}{line}");
             self.add(match always_fails && self.is_strict {

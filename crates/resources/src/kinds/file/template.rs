@@ -67,7 +67,7 @@ pub fn review(text: &[u8], host: Option<&ThisHost>) -> Review {
         rendered.map(|rendered| (rendered.text.err(), rendered.surprises)).unwrap_or_default();
     let mut review = Review::default();
     let mut is_explained = false;
-    for Finding { line, message, always_fails } in
+    for Finding { line, message, always_fails, .. } in
         template.findings(Scope::Host).into_iter().chain(surprises)
     {
         let is_cause = always_fails && failure.as_ref().is_some_and(|found| found.line == line);
