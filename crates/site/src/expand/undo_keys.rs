@@ -92,7 +92,7 @@ impl Reader<'_> {
             && let Some(value) = find(entries, key)
         {
             let message = format!("`{key}: {}` has no effect, because {why}", words[0]);
-            self.sink.add(Diagnostic::warning(value.span, message).with_help("remove the key"));
+            self.sink.add(Diagnostic::mistake(value.span, message).with_help("remove the key"));
         }
     }
 
