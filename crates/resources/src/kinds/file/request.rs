@@ -5,7 +5,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use hyper_util::client::proxy::matcher::Matcher;
 use tokio_rustls::rustls::crypto::CryptoProvider;
 use ureq::http::{Response, Uri};
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
@@ -64,7 +63,7 @@ pub(super) fn download(first: &Uri) -> Result<(Response<Body>, Hop), String> {
 
     let mut hop = Hop::first(first);
     loop {
-        let proxy = route::proxy(&hop.url, &Matcher::from_env());
+        let proxy = route::proxy(&hop.url, &route::variables());
         let error = match client.get(&hop.url).config().proxy(proxy.clone()).build().call() {
             Ok(response) if response.status().as_u16() < 300 => return Ok((response, hop)),
             Ok(response) if response.status().is_redirection() => {

@@ -10,6 +10,27 @@ use ureq::http::Uri;
 use ureq::{Proxy, ProxyProtocol};
 use url::Url;
 
+/// The proxy variables of the agent.
+pub(crate) fn variables() -> Matcher {
+    variables_from(|name| std::env::var(name).ok())
+}
+
+/// Unlike [`Matcher::from_env`], this takes an empty variable for an unset one, as curl does.
+fn variables_from(read: impl Fn(&str) -> Option<String>) -> Matcher {
+    let value = |name: &str| {
+        let spellings = [read(&name.to_ascii_uppercase()), read(name)];
+        spellings.into_iter().flatten().find(|value| !value.is_empty()).unwrap_or_default()
+    };
+    // The library would drop `host:3128/`, because a path needs a scheme.
+    let url = |name: &str| value(name).trim_end_matches('/').to_owned();
+    Matcher::builder()
+        .all(url("all_proxy"))
+        .http(url("http_proxy"))
+        .https(url("https_proxy"))
+        .no(value("no_proxy"))
+        .build_lossy()
+}
+
 /// The proxy that the variables name for a URL. The host's own loopback addresses have none.
 pub(crate) fn proxy(url: &Uri, variables: &Matcher) -> Option<Proxy> {
     let host = url.host()?.trim_matches(['[', ']']).trim_end_matches('.').to_ascii_lowercase();
@@ -76,6 +97,19 @@ mod tests {
             let found = proxy(&url.parse().unwrap(), &variables).as_ref().map(mention);
             assert_eq!(found.as_deref(), has_proxy.then_some("the proxy p:3128"), "{url}");
         }
+    }
+
+    #[test]
+    fn empty_variable_hides_no_other_spelling() {
+        let variables = variables_from(|name| match name {
+            "HTTP_PROXY" | "NO_PROXY" => Some(String::new()),
+            "http_proxy" => Some("p:3128/".to_owned()),
+            "no_proxy" => Some("b.test".to_owned()),
+            _ => None,
+        });
+        let chosen = |url: &str| proxy(&url.parse().unwrap(), &variables).as_ref().map(mention);
+        assert_eq!(chosen("http://a.test").as_deref(), Some("the proxy p:3128"));
+        assert_eq!(chosen("http://b.test"), None);
     }
 
     #[test]

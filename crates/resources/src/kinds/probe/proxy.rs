@@ -3,7 +3,6 @@
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
-use hyper_util::client::proxy::matcher::Matcher;
 use ureq::http::Uri;
 use ureq::unversioned::resolver::{DefaultResolver, Resolver};
 use ureq::unversioned::transport::NextTimeout;
@@ -14,7 +13,7 @@ use crate::kinds::file::{route, tls_failure};
 
 /// The proxy for a URL. To find out whether a name is this host's own may take as long as `limit`.
 pub(super) fn choose(url: &Uri, limit: Duration) -> Option<Proxy> {
-    let chosen = route::proxy(url, &Matcher::from_env())?;
+    let chosen = route::proxy(url, &route::variables())?;
 
     let timeout = NextTimeout { after: limit.into(), ..NextTimeout::default() };
     let addresses = DefaultResolver::default().resolve(url, &client_config(&[]), timeout);
