@@ -468,3 +468,19 @@ fn rollback_returns_a_line_to_its_place() {
     cluster.ask(&["rollback"]).exits(0);
     cluster.all_have("f", "top\nallow\nforeign\n");
 }
+
+#[test]
+#[ignore = "needs etcd"]
+fn plan_promises_no_edit_of_a_file_with_once() {
+    let cluster = pair();
+    let resources = |content: &str| {
+        format!(
+            "file: [{{name: 'HOME/f', content: {content}, once: true, notify: 'exec[e]'}}], \
+             exec: [{{name: e, cmd: /bin/true, refreshonly: true}}]"
+        )
+    };
+    deploy(&cluster, "", &resources("first"), &[]).exits(0);
+    let plan = deploy(&cluster, "", &resources("second"), &["--dry-run"]).exits(0);
+    let plan = plan.says("applies only if it is missing").all();
+    assert!(!plan.contains("second") && !plan.contains("refreshed"), "{plan}");
+}

@@ -68,7 +68,7 @@ pub(crate) fn read_site(path: &Path, text: String, roles: Roles, asked: AskedPat
 pub(crate) fn read_mcl(path: &Path, asked: AskedPaths) -> Result<Reading, String> {
     let file = if path.is_dir() { path.join(METADATA) } else { path.to_owned() };
     if read::has_no_directory(&file) {
-        let why = "a program in mcl cannot come from standard input, /dev or /proc";
+        let why = "a program in mcl cannot come from standard input or a file descriptor";
         return Err(format!("{why}; save it as a file in another directory"));
     }
     let name_of = |path: &Path| Some(path.file_name()?.to_string_lossy().into_owned());

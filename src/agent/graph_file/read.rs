@@ -389,7 +389,12 @@ fn finish(resources: &mut [ResourceSpec], path_of: PathOf<'_>) -> Vec<Diagnostic
 
 /// Whether relative paths cannot start at the graph file at `path`.
 pub(super) fn has_no_directory(path: &Path) -> bool {
-    is_stream(path) || ["/dev", "/proc"].iter().any(|folder| path.starts_with(folder))
+    // The name of a descriptor says nothing about the directory of its file.
+    let is_descriptor = path.parent().is_some_and(|folder| {
+        let is_of_kernel = folder.starts_with("/proc") && folder.ends_with("fd");
+        is_of_kernel || folder == Path::new("/dev") || folder == Path::new("/dev/fd")
+    });
+    is_stream(path) || is_descriptor
 }
 
 /// Resolves a relative path against the directory of the graph file at `path`.
@@ -397,7 +402,7 @@ pub(super) fn beside(path: &Path, relative: &str) -> Result<String, String> {
     if has_no_directory(path) {
         return Err(format!(
             "{relative} is a relative path. Use an absolute path if the graph comes from \
-             standard input, /dev or /proc"
+             standard input or a file descriptor"
         ));
     }
     let place = std::path::absolute(path).map_err(|why| why.to_string())?;
@@ -548,6 +553,16 @@ fn summary(name: &str, findings: &[Diagnostic]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_descriptor_has_no_directory() {
+        for path in ["-", "/dev/stdin", "/dev/fd/63", "/proc/self/fd/3", "/proc/7/fd/3"] {
+            assert!(has_no_directory(Path::new(path)), "{path}");
+        }
+        for path in ["/dev/shm/site/site.yaml", "/dev/shm/fd/site.yaml", "/proc/7/root/site.yaml"] {
+            assert!(!has_no_directory(Path::new(path)), "{path}");
+        }
+    }
 
     #[test]
     fn error_for_a_missing_file_names_the_next_step() {

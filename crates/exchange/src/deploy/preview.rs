@@ -37,7 +37,7 @@ use quorate_base::diag::Diagnostic;
 use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::spec::{Fields, Value};
 use quorate_resources::graph::{self, EdgeOrigin, EdgeSpec, Graph, Program, ResourceSpec, Vertex};
-use quorate_resources::kind::file::template;
+use quorate_resources::kind::file::{is_kept_by_once, template};
 use quorate_resources::kind::ledger;
 use quorate_resources::undo::Coverage;
 use quorate_template::CollectRule;
@@ -112,6 +112,8 @@ pub enum Difference {
     /// empty if the only changes are in the meta parameters or in `recv`. For a deployed
     /// template, the values are the rendered texts.
     Changed(Vec<(String, Option<Value>, Option<Value>)>),
+    /// Only the content differs, and `once` keeps that from an existing file.
+    KeptByOnce,
     /// The host stops managing the resource, but does not remove it.
     Dropped,
     /// The host undoes the resource, or the parts of it that it no longer declares.
@@ -551,7 +553,7 @@ fn refreshes(old: &Graph, new: &Graph, changes: &[ResourceChange]) -> Vec<Resour
             Difference::Deleted { by, .. } => Some(by),
             Difference::Dropped | Difference::Replaced(_) => None,
             Difference::Undone { .. } | Difference::PartLeft => None,
-            Difference::Reordered | Difference::Refreshed(_) => None,
+            Difference::Reordered | Difference::Refreshed(_) | Difference::KeptByOnce => None,
         })
         .rev()
         .collect();
@@ -585,9 +587,14 @@ fn changed(old: &Vertex, new: &Vertex, me: &ThisHost, inputs: &Inputs) -> Option
         let [old, new] = differs.then(|| values.map(|value| value.map(result)))?;
         (old != new).then(|| (name.to_owned(), old, new))
     };
-    let fields: Vec<_> = names.into_iter().filter_map(field).collect();
+    let all = names.into_iter().filter_map(field);
+    let (kept, fields): (Vec<_>, Vec<_>) =
+        all.partition(|(name, ..)| is_kept_by_once(&new.fields, name));
     let same = old.meta == new.meta && old.receives == new.receives;
-    (!fields.is_empty() || !same).then_some(Difference::Changed(fields))
+    if fields.is_empty() && same {
+        return (!kept.is_empty()).then_some(Difference::KeptByOnce);
+    }
+    Some(Difference::Changed(fields))
 }
 
 #[cfg(test)]
@@ -624,6 +631,7 @@ mod tests {
             Difference::Replaced(by) => format!("- {} for {by}", change.id),
             Difference::Refreshed(by) => format!("! {} by {by}", change.id),
             Difference::Reordered => format!("> {}", change.id),
+            Difference::KeptByOnce => format!("= {}", change.id),
             Difference::Dropped | Difference::PartLeft => format!("- {}", change.id),
             Difference::Removed | Difference::Undone { .. } => format!("x {}", change.id),
             Difference::Changed(fields) => {

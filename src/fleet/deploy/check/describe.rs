@@ -141,6 +141,9 @@ impl Checked {
             Difference::Deleted { by, is_certain: false } => {
                 ("-", format!("deleted by {}, unless its `source` has this file", id(by)))
             }
+            Difference::KeptByOnce => {
+                ("~", "has `once`, so the new value applies only if it is missing".to_owned())
+            }
             Difference::Reordered => ("~", "edges differ".to_owned()),
             Difference::Replaced(by) => ("-", format!("now managed as {}", id(by))),
             Difference::Refreshed(by) => ("~", format!("refreshed by {}", id(by))),

@@ -255,6 +255,12 @@ fn aspects(_: &ResourceId, fields: &Fields) -> Vec<Aspect> {
     aspects
 }
 
+/// Whether `once` keeps a new value of this field from an existing file or account.
+pub fn is_kept_by_once(fields: &Fields, field: &str) -> bool {
+    let written = ["content", "source", "template", "fragments", "url", "sha256", "password"];
+    flag(fields, "once") && written.contains(&field)
+}
+
 fn flapping_cause(fields: &Fields) -> Option<&'static str> {
     let read = ["source", "fragments", "template"];
     let copies = read.iter().any(|field| fields.contains_key(field));
