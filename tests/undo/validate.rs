@@ -121,7 +121,7 @@ fn output_is_hidden_if_a_member_may_have_a_secret() {
     let text = "resources: {value: [{name: v, any: typo-secret}], file: [{name: DIR/o/a, \
                 validate: sh DIR/judge, recv: {content: {kind: value, name: v, key: any}}}]}";
     let log = once(&site, text, 5);
-    assert!(log.contains("its output is hidden") && !log.contains("typo-secret"), "{log}");
+    assert!(log.contains("may quote a secret") && !log.contains("typo-secret"), "{log}");
 }
 
 #[test]
@@ -334,4 +334,25 @@ fn rejected_temporary_file_holds_back_only_half_a_release() {
     wait_for("the list changes", || (site.read("o/collected0")? == "three").then_some(()));
     agent.until(|status| status.converged && status.is("exec[reload]", State::Blocked));
     loads(&site, &["old", "old"], &["two"]);
+}
+
+#[test]
+fn complaint_about_a_secret_is_in_a_private_file() {
+    use std::os::unix::fs::MetadataExt as _;
+
+    for argument in ["%s", "DIR/o/f"] {
+        let site = crate::undo::with(&[]);
+        site.write("check", "if test -e $1; then echo complaint; else echo missing; fi; exit 1");
+        let resources = format!(
+            "resources: {{password: [{{name: p}}], file: [{{name: DIR/o/f, validate: \
+             'sh DIR/check {argument}', \
+             recv: {{content: {{kind: password, name: p, key: password}}}}}}]}}"
+        );
+        let log = crate::undo::once(&site, &resources, 5);
+        assert!(!log.contains("complaint"), "{log}");
+
+        let file = log.split_whitespace().find(|word| word.contains("/rejected/")).unwrap();
+        assert_eq!(std::fs::read_to_string(file).unwrap(), "complaint\n");
+        assert_eq!(std::fs::metadata(file).unwrap().mode() & 0o777, 0o600);
+    }
 }

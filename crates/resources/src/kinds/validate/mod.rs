@@ -3,6 +3,7 @@
 //! With `%s`, it judges the temporary file before the rename. Without `%s`, it judges the files in
 //! place: see `set`, and `pending` for the way back.
 
+mod complaint;
 mod pending;
 mod set;
 
@@ -126,35 +127,52 @@ impl Validation {
         !self.command.contains(PLACE)
     }
 
-    /// Runs the command. The error says why it has not accepted.
-    async fn run(&self, file: &str) -> Result<(), String> {
+    /// The program alone, for messages, and the whole command.
+    fn lines(&self, file: &str) -> (Line, Line) {
         let mut words =
-            words(&self.command).into_iter().flatten().map(|it| it.replace(PLACE, file));
+            words(&self.command).into_iter().flatten().map(|word| word.replace(PLACE, file));
         let name = Line { program: words.next().unwrap_or_default(), ..Line::default() };
         let line = process::tool(&name.program, words);
-        let hidden = || format!("`{name}` has failed; its output is hidden, because of a secret");
+        (name, line)
+    }
+
+    /// Runs the command for a change. The error says why it has not accepted.
+    async fn run(&self, file: &str) -> Result<(), String> {
+        let (name, line) = self.lines(file);
+        let save = |output: &[u8]| complaint::save(&self.state_dir, self.in_graph.id(), output);
         match process::run(&line, LIMITS, &self.cancel).await {
             Ok(ended) if ended.code == Some(0) => Ok(()),
             Ok(ended) if self.is_secret => {
+                let whole = ended.output.whole().filter(|output| !output.is_empty());
+                let place = save(whole.unwrap_or(ended.tail.as_bytes()));
+
                 let is_public =
                     |line: &&str| self.public_files.iter().any(|file| names_file(line, file));
                 let tail = Vec::from_iter(ended.tail.lines().filter(is_public)).join("\n");
                 if tail.is_empty() {
-                    return Err(hidden());
+                    return Err(format!("`{name}` has failed; its output {place}"));
                 }
                 let shown = process::Ended { tail, ..ended }.describe(&name);
-                Err(format!("{shown}; any other output is hidden, because of a secret"))
+                Err(format!("{shown}; its whole output {place}"))
             }
-            _ if self.is_secret && Path::new(&line.program).is_file() => Err(hidden()),
             Ok(ended) => Err(ended.describe(&name)),
+            Err(why) if self.is_secret && Path::new(&line.program).is_file() => {
+                Err(format!("`{name}` has failed; its output {}", save(why.as_bytes())))
+            }
             Err(why) => Err(why),
         }
+    }
+
+    /// Runs the command for the old files. That leaves the complaint about the new ones in place.
+    async fn rejects_old(&self, file: &str) -> bool {
+        let ended = process::run(&self.lines(file).1, LIMITS, &self.cancel).await;
+        !ended.is_ok_and(|ended| ended.code == Some(0))
     }
 
     /// Whether the change is a way back from files that the command rejects. It may then reject all
     /// files, as `sshd -t` does once sshd has ended, and must not keep the bad ones in place.
     async fn is_overruled(&self, present: &str) -> bool {
-        self.is_rollback && self.run(present).await.is_err() && !self.cancel.is_cancelled()
+        self.is_rollback && self.rejects_old(present).await && !self.cancel.is_cancelled()
     }
 
     /// With `%s`, judges the file `temporary` that is about to replace `target`. This blocks.
@@ -174,6 +192,9 @@ impl Validation {
         let verdict = self.runtime.block_on(self.run(&file.to_string_lossy()));
         rename(&name, temporary)?;
 
+        if verdict.is_ok() {
+            complaint::remove(&self.state_dir, self.in_graph.id());
+        }
         let present = target.to_string_lossy();
         if verdict.is_err() && target.exists() && self.runtime.block_on(self.is_overruled(&present))
         {

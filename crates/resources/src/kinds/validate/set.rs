@@ -15,7 +15,7 @@ use async_trait::async_trait;
 use tokio::sync::Mutex;
 
 use super::pending::{self, PutBack};
-use super::{Validated, Validation, inputs, run_apart, set_of};
+use super::{Validated, Validation, complaint, inputs, run_apart, set_of};
 use crate::graph::{Origin, Vertex};
 use crate::kind::fields::{list, text};
 use crate::kind::{Context, Outcome, Resource, VALIDATE, Watch};
@@ -254,7 +254,7 @@ impl Judge {
                 format!("; {failure}")
             }
         };
-        if changes.is_ok() && !cx.cancel.is_cancelled() && validation.run("").await.is_err() {
+        if changes.is_ok() && !cx.cancel.is_cancelled() && validation.rejects_old("").await {
             // The change is not the cause. For example, `sshd -t` fails while `/run/sshd/` is
             // missing.
             why += "; the old files fail too";
@@ -318,6 +318,7 @@ impl Resource for Judge {
             }
         }
         let Some(last) = setbacks.last() else {
+            complaint::remove(&cx.state_dir, cx.in_graph.id());
             return Ok(match changes {
                 0 => Outcome::Unchanged,
                 count => Outcome::Changed(format!("{} accepted", counted(count, "change"))),
