@@ -16,7 +16,7 @@ use nix::sys::stat::Mode;
 use sha2::{Digest, Sha256};
 use tokio_util::sync::CancellationToken;
 
-use super::attributes::carry;
+use super::attributes::{Capabilities, carry};
 use super::confine::ConfinedPath;
 use super::directory::{OpenDirectory, reading, umask};
 use super::obstacle::remedy;
@@ -103,8 +103,9 @@ pub(crate) fn replace_in(
 ) -> io::Result<()> {
     let first = Mode::from_bits_truncate(if old.is_some() { 0o600 } else { mode });
     let (mut temporary, mut file) = Temporary::file(directory.dir(), first)?;
+    let mut capabilities = Capabilities::default();
     match old {
-        Some(old) => carry(old, &file)?,
+        Some(old) => capabilities = carry(old, &file)?,
         // The new file was created with `mode`, but the umask may have cleared some of those bits.
         // If the umask explains the file's actual permissions, restore the cleared bits. Otherwise,
         // the permissions come from the directory's default ACL and stay unchanged.
@@ -122,6 +123,7 @@ pub(crate) fn replace_in(
         (None, Some((uid, gid))) => fchown(&file, Some(uid), Some(gid))?,
         (None, None) => {}
     }
+    capabilities.put_on(&file)?;
     temporary.sync(&file)?;
     last(&temporary.name)?;
     temporary.put(directory.name())

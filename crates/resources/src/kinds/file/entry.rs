@@ -22,12 +22,12 @@ use thiserror::Error;
 use tokio_util::sync::CancellationToken;
 
 use super::download::Download;
-use super::plan::{Attributes, Ids, MODE_MASK, Rights};
+use super::plan::{Attributes, Ids, MODE_MASK, Rights, kept};
 use super::privacy;
 use super::root::go_on;
 use crate::kind::MoveAnnouncer;
 use crate::kind::free_space::DiskFull;
-use crate::machine::attributes::carry_from;
+use crate::machine::attributes::{Capabilities, ExtendedAttributes, carry_from};
 use crate::machine::directory::{self, OTHERS_WRITE, OpenDirectory, passage, reading, umask};
 use crate::machine::selinux;
 use quorate_base::disk::{Survives, Temporary, unnamed};
@@ -291,6 +291,29 @@ impl<'a> DirEntry<'a> {
         if is_ours_alone(rights) { mover.announced(&name, put) } else { put() }
     }
 
+    /// Like [`DirEntry::replace`], for a file that returns with its old attributes.
+    pub(super) fn put_back(
+        &self,
+        filling: Filling<'_>,
+        (attributes, extended): (Attributes, &ExtendedAttributes),
+        room: impl FnOnce(&Path) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let is_new = self.look()?.is_none_or(|seen| seen.sort != EntryKind::File);
+        // Without its ACL, the mode would let the file's group in.
+        let closed = Rights { mode: Some(privacy::OWNER_ONLY), ..Rights::default() };
+        let (mut temporary, file) = self.draft(filling, kept(attributes, closed), is_new)?;
+        // Version 0.10 has recorded none, so those of the present file are the best guess.
+        if is_new || !extended.is_empty() {
+            extended.put_on(&file)?;
+        }
+        file.set_permissions(Permissions::from_mode(attributes.mode))?;
+
+        temporary.sync(&file)?;
+        drop(file);
+        room(&temporary.name)?;
+        temporary.put(self.name)
+    }
+
     /// Writes the temporary file for this entry. Unless it is `new`, it gets the extended
     /// attributes of the present file.
     pub(super) fn draft(
@@ -309,10 +332,11 @@ impl<'a> DirEntry<'a> {
                 (Some(temporary), file)
             }
         };
+        let mut capabilities = Capabilities::default();
         if new {
             selinux::label_file(self.dir, self.name, &file);
         } else {
-            carry_from(self.dir, self.name, &file)?;
+            capabilities = carry_from(self.dir, self.name, &file)?;
         }
         let filled = match filling {
             Filling::Bytes(content) => file
@@ -329,6 +353,7 @@ impl<'a> DirEntry<'a> {
         };
         filled.map_err(|error| DiskFull::measured(&file, error))?;
         finish(&file, rights, first)?;
+        capabilities.put_on(&file)?;
         Ok((temporary.map_or_else(|| Temporary::of(self.dir, &file), Ok)?, file))
     }
 

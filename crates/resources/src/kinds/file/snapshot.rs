@@ -13,11 +13,11 @@ use tokio_util::sync::CancellationToken;
 use super::CONTENT_MAX;
 use super::entry::{DirEntry, EntryKind, Filling};
 use super::plan::{Attributes, Rights, kept};
-use crate::kind::{MoveAnnouncer, Validation};
+use crate::kind::Validation;
 use crate::ledger::{Bytes, digest};
+use crate::machine::attributes::ExtendedAttributes;
 use crate::machine::confine::ConfinedPath;
 use crate::machine::directory::{OpenDirectory, missing};
-use quorate_base::disk::Survives;
 
 /// The tokens of a missing path and of a directory, and the start of the token of a link.
 pub(crate) const MISSING: &str = "missing";
@@ -29,9 +29,22 @@ pub(crate) const LINK: &str = "link ";
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Snapshot {
     Missing,
-    File { sha256: String, attributes: Attributes },
-    Link { target: Bytes, attributes: Attributes },
-    Directory { attributes: Attributes, empty: bool },
+    File {
+        sha256: String,
+        attributes: Attributes,
+        #[serde(default, skip_serializing_if = "ExtendedAttributes::is_empty")]
+        extended: ExtendedAttributes,
+    },
+    Link {
+        target: Bytes,
+        attributes: Attributes,
+    },
+    Directory {
+        attributes: Attributes,
+        empty: bool,
+        #[serde(default, skip_serializing_if = "ExtendedAttributes::is_empty")]
+        extended: ExtendedAttributes,
+    },
     Special,
 }
 
@@ -66,14 +79,19 @@ impl Snapshot {
         let attributes = seen.attributes;
         let snapshot = match seen.sort {
             EntryKind::Special => return Ok((Snapshot::Special, None)),
-            EntryKind::Directory => Snapshot::Directory { attributes, empty: place.is_empty()? },
+            EntryKind::Directory => {
+                let extended = ExtendedAttributes::of(&place.handle()?)?;
+                Snapshot::Directory { attributes, empty: place.is_empty()?, extended }
+            }
             EntryKind::Link => {
                 Snapshot::Link { target: Bytes(place.target()?.into_vec()), attributes }
             }
             EntryKind::File => {
                 let file = place.open()?;
                 (&file).take(CONTENT_MAX as u64 + 1).read_to_end(&mut content)?;
-                Snapshot::File { sha256: digest_of(content.as_slice().chain(file))?, attributes }
+                let extended = ExtendedAttributes::of(&file)?;
+                let sha256 = digest_of(content.as_slice().chain(file))?;
+                Snapshot::File { sha256, attributes, extended }
             }
         };
         Ok((snapshot, Some(content).filter(|content| content.len() <= CONTENT_MAX)))
@@ -97,18 +115,12 @@ impl Snapshot {
         copy: &mut File,
         cancel: &CancellationToken,
     ) -> io::Result<()> {
-        let Snapshot::File { attributes, .. } = self else {
+        let Snapshot::File { attributes, extended, .. } = self else {
             return Err(io::ErrorKind::Unsupported.into());
         };
-        let is_new = place.look()?.is_none_or(|seen| seen.sort != EntryKind::File);
         let bytes = copy.metadata()?.len();
-        place.replace(
-            Filling::File { file: copy, bytes, cancel },
-            kept(*attributes, Rights::default()),
-            (is_new, Survives::PowerFailure),
-            |_| Ok(()),
-            &MoveAnnouncer::default(),
-        )
+        let filling = Filling::File { file: copy, bytes, cancel };
+        place.put_back(filling, (*attributes, extended), |_| Ok(()))
     }
 
     /// Brings the path into this state. It never removes a directory that has entries.
@@ -131,24 +143,64 @@ impl Snapshot {
             Snapshot::Directory { attributes, .. } if is_directory => {
                 place.chown(rights(attributes).ids).and_then(|()| place.set_mode(attributes.mode))
             }
-            Snapshot::Directory { attributes, .. } => clear()
-                .and_then(|()| place.make_directory(rights(attributes).ids, Some(attributes.mode))),
+            Snapshot::Directory { attributes, extended, .. } => {
+                clear()?;
+                // Without its ACL, the mode would let the directory's group in.
+                let first = if extended.is_empty() { attributes.mode } else { 0o700 };
+                place.make_directory(rights(attributes).ids, Some(first))?;
+                extended.put_on(&place.handle()?)?;
+                place.set_mode(attributes.mode)
+            }
             Snapshot::Link { target, attributes } => {
                 place.link(Path::new(OsStr::from_bytes(&target.0)), rights(attributes).ids, room)
             }
-            Snapshot::File { attributes, .. } => {
+            Snapshot::File { attributes, extended, .. } => {
                 let last = |name: &Path| {
                     validation.map_or(Ok(()), |it| it.judge(at.path, name)).and_then(|()| room())
                 };
-                let is_new = now != Some(EntryKind::File);
-                place.replace(
-                    Filling::Bytes(content),
-                    rights(attributes),
-                    (is_new, Survives::PowerFailure),
-                    last,
-                    &MoveAnnouncer::default(),
-                )
+                place.put_back(Filling::Bytes(content), (*attributes, extended), last)
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+    use crate::machine::attributes::tests::{get, list, set};
+
+    const ACCESS: &str = "system.posix_acl_access";
+
+    #[test]
+    fn deleted_path_returns_with_exactly_its_attributes() {
+        let folder = tempfile::tempdir().unwrap();
+        let [listed, plain, directory] = ["a", "b", "c"].map(|name| folder.path().join(name));
+        fs::write(&listed, "key").unwrap();
+        fs::write(&plain, "key").unwrap();
+        fs::create_dir(&directory).unwrap();
+        if !set(folder.path(), "system.posix_acl_default", &list()) {
+            return harness::skip("some tests need a file system with ACLs");
+        }
+        assert!(set(&listed, ACCESS, &list()) && set(&listed, "user.note", b"n"));
+        assert!(set(&directory, ACCESS, &list()));
+
+        for path in [&listed, &plain, &directory] {
+            let (before, content) = Snapshot::of(path.into()).unwrap();
+            Snapshot::Missing.restore(path.into(), &[], None).unwrap();
+            before.restore(path.into(), &content.unwrap(), None).unwrap();
+            assert_eq!(Snapshot::of(path.into()).unwrap().0, before);
+        }
+        assert_eq!((get(&listed, ACCESS), get(&plain, ACCESS)), (Some(list()), None));
+    }
+
+    #[test]
+    fn stored_snapshot_keeps_its_extended_attributes() {
+        let stored = include_str!("../../../../../tests/compat/ledger-1-attributes.jsonl");
+        let entry: serde_json::Value = serde_json::from_str(stored).unwrap();
+        let snapshot = Snapshot::deserialize(&entry["before"]).unwrap();
+        assert!(matches!(&snapshot, Snapshot::File { extended, .. } if !extended.is_empty()));
+        assert_eq!(serde_json::json!(snapshot), entry["before"]);
     }
 }

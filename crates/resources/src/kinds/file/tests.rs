@@ -209,6 +209,29 @@ async fn new_content_keeps_the_access_list_and_the_notes_of_a_file() {
 }
 
 #[tokio::test]
+async fn capabilities_stay_until_the_owner_changes() {
+    use crate::machine::attributes::tests::{get, set};
+    let scene = Scene::new();
+    let (path, name) = (scene.path("f"), "security.capability");
+    // `cap_net_bind_service=ep` in the kernel's format.
+    let capabilities = [0x0200_0001_u32, 1 << 10, 0, 0, 0].map(u32::to_le_bytes).concat();
+    fs::write(&path, "old").unwrap();
+    if !set(&path, name, &capabilities) {
+        return harness::skip("some tests need root, and a file system with capabilities");
+    }
+    let stored = get(&path, name);
+
+    scene.run("f", &[("content", "new")]).await.unwrap();
+    assert_eq!(get(&path, name), stored);
+    let write = |file: &mut fs::File| std::io::Write::write_all(file, b"edited");
+    crate::machine::atomic_write::replace(&path, 0o600, write).unwrap();
+    assert_eq!(get(&path, name), stored);
+
+    scene.run("f", &[("content", "newer"), ("owner", "1")]).await.unwrap();
+    assert_eq!(get(&path, name), None);
+}
+
+#[tokio::test]
 async fn new_file_ignores_the_default_acl_of_its_directory() {
     use crate::machine::attributes::tests::{list, set};
     for gives in [false, true] {

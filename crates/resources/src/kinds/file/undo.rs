@@ -446,10 +446,19 @@ fn undo_content(path: &Path, job: &Job) -> io::Result<Effect> {
             );
         }
         // The owner and the mode have their own entries. But no further user may read the original.
-        (Snapshot::File { attributes, .. }, Snapshot::File { attributes: current, .. }) => {
+        (
+            Snapshot::File { attributes, extended, .. },
+            Snapshot::File { attributes: current, extended: present, .. },
+        ) => {
             let is_more_open = current.mode & !attributes.mode & OTHERS_READ != 0;
             let mode = if is_more_open { attributes.mode } else { current.mode };
             *attributes = Attributes { mode, ..*current };
+
+            // Only others change the extended attributes. The old mode needs its ACL, though.
+            let original = std::mem::replace(extended, present.clone());
+            if is_more_open {
+                extended.take_access_list(&original);
+            }
         }
         _ => {}
     }

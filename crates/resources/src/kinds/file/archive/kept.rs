@@ -30,6 +30,7 @@ use crate::kinds::file::snapshot::{Snapshot, digest_of};
 use crate::kinds::file::tree_rights::unless_gone;
 use crate::ledger::digest;
 use crate::machine::atomic_write::write_state;
+use crate::machine::attributes::ExtendedAttributes;
 use crate::machine::confine::ConfinedPath;
 use quorate_base::disk::{CHANGES, Places};
 
@@ -280,7 +281,9 @@ impl KeptPath {
         let mut to = File::options().write(true).create_new(true).mode(0o600).open(copy)?;
         pour(&mut from, &mut to, bytes, &cx.cancel)?;
 
-        self.before = Snapshot::File { sha256: digest_of(File::open(copy)?)?, attributes };
+        let sha256 = digest_of(File::open(copy)?)?;
+        let extended = ExtendedAttributes::of(&from)?;
+        self.before = Snapshot::File { sha256, attributes, extended };
         self.bytes = bytes;
         self.modified = modified;
         Ok(())
@@ -337,7 +340,11 @@ mod tests {
     fn repairs_displace_neither_large_nor_taken_copies() {
         let copy = |run: u64, bytes, taken| {
             let attributes = Attributes { uid: 0, gid: 0, mode: 0o644 };
-            let before = Snapshot::File { sha256: run.to_string(), attributes };
+            let before = Snapshot::File {
+                sha256: run.to_string(),
+                attributes,
+                extended: Default::default(),
+            };
             KeptPath { path: "db".into(), run, before, bytes, modified: 0, taken }
         };
         let taken = Takeover { written: Token::Directory, is_done: true };

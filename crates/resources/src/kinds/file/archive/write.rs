@@ -19,6 +19,7 @@ use crate::kinds::file::entry::{DirEntry, EntryKind, Filling, set_file_time};
 use crate::kinds::file::plan::{Rights, SET_ID_BITS};
 use crate::kinds::file::root::{Root, go_on};
 use crate::kinds::file::tree_rights::unless_gone;
+use crate::machine::attributes::Capabilities;
 use quorate_base::disk::{CHANGES, Places};
 
 /// Up to this many files are synced one by one. For more, the list of their paths is not worth it.
@@ -148,7 +149,8 @@ impl<'a> Writer<'a> {
         go_on(&self.cx.cancel)?;
         let path = &self.records[step.index].path;
         let place = self.root.at(path).map_err(ArchiveError::at(path))?;
-        let draft = place.draft(Filling::Bytes(&[]), step.first_rights, true);
+        let draft =
+            place.draft(Filling::Bytes(&[]), step.first_rights, step.action == Action::Create);
         let (temporary, file) = draft.map_err(ArchiveError::at(path))?;
 
         self.drafts.push_back(Draft { step, name: temporary.leave() });
@@ -156,13 +158,20 @@ impl<'a> Writer<'a> {
     }
 
     fn end_draft(
-        &self,
+        &mut self,
         step: &Step,
         file: &File,
         written: io::Result<()>,
     ) -> Result<(), ArchiveError> {
         let Record { path, modified, .. } = &self.records[step.index];
         written.map_err(ArchiveError::at(path))?;
+        // The draft had the capabilities of the old file, but the write has cleared them.
+        if step.action != Action::Create
+            && let Ok(old) = self.root.at(path).and_then(|place| place.handle())
+        {
+            let carried = Capabilities::of(&old).and_then(|found| found.put_on(file));
+            carried.map_err(ArchiveError::at(path))?;
+        }
         modified.map_or(Ok(()), |time| set_file_time(file, time)).map_err(ArchiveError::at(path))
     }
 
