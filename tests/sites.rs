@@ -134,7 +134,8 @@ fn declaration_follows_a_label_and_outlives_it() {
 
 const OUTPUT: &str = "
 resources:
-  output: [{name: n, cmd: /bin/cat DIR/in, watchfiles: [DIR/in], notify: 'exec[changed]'}]
+  output:
+  - {name: n, cmd: /bin/cat DIR/in, private: false, watchfiles: [DIR/in], notify: 'exec[changed]'}
   exec:
   - {name: reader, shell: /bin/sh, cmd: 'echo {{ outputs.n | int + 1 }} >> DIR/seen'}
   - {name: changed, shell: /bin/sh, cmd: 'echo >> DIR/changes', refreshonly: true}
@@ -306,14 +307,19 @@ fn log_on_a_terminal_gets_the_plain_diagnostic() {
 #[test]
 fn messages_of_a_reader_hide_the_output() {
     let site = site(
-        "resources:\n  output: [{name: token, file: DIR/token}]\n  exec:\n  \
+        "resources:\n  output: [{name: token, cmd: cat DIR/token}, {name: open, file: DIR/open}, \
+         {name: said, value: version7, private: false}]\n  exec:\n  \
+         - {name: public, cmd: '/bin/ls /{{ outputs.open }}/{{ outputs.said }}'}\n  \
          - {name: whole, cmd: '/bin/false x{{ outputs.token }}'}\n  \
          - {name: part, cmd: '/bin/ls /{{ (outputs.token | split)[1] }}'}\n",
     );
     site.write("token", "hunter2 hunter3\n");
+    let readable = std::os::unix::fs::PermissionsExt::from_mode(0o644);
+    std::fs::set_permissions(site.write("open", "Release17b"), readable).unwrap();
     let agent = start(&site);
     let shown = agent.status().errors() + &agent.log();
     assert!(shown.contains("***") && !shown.contains("hunter"), "{shown}");
+    assert!(shown.contains("/Release17b/version7"), "{shown}");
 }
 
 #[test]

@@ -20,7 +20,13 @@ pub(super) fn of(graph: &Graph) -> BTreeSet<PathBuf> {
 /// Also follows the resources from which the content is received.
 fn has_private_content<'g>(graph: &'g Graph, mut vertex: &'g Vertex) -> bool {
     // A graph has no cycles, so the chain of senders ends.
-    while !private::is_marked(&vertex.fields) && vertex.id.kind() != "password" {
+    loop {
+        if let Some(is_private) = private::declared(&vertex.fields) {
+            return is_private;
+        }
+        if private::is_marked(&vertex.fields) || vertex.id.kind() == "password" {
+            return true;
+        }
         let receive =
             private::content_field(vertex.id.kind()).and_then(|it| vertex.receives.get(it));
         let Some(sender) = receive.and_then(|receive| graph.vertices.get(&receive.from)) else {
@@ -28,5 +34,4 @@ fn has_private_content<'g>(graph: &'g Graph, mut vertex: &'g Vertex) -> bool {
         };
         vertex = sender;
     }
-    true
 }

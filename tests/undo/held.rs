@@ -70,7 +70,7 @@ fn empty_file_of_the_package_undoes_nothing() {
 #[test]
 fn new_output_holds_the_old_file() {
     let site = with(&[]);
-    let resources = "output: [{name: v, cmd: cat DIR/value}], \
+    let resources = "output: [{name: v, cmd: cat DIR/value, private: false}], \
                      file: [{name: 'DIR/o/{{ outputs.v }}', content: x}]";
     put(&site, "value", "one");
     apply(&site, resources);

@@ -76,7 +76,7 @@ fn new_line_goes_above_the_later_lines_of_the_site() {
 fn new_output_replaces_its_line() {
     let site = with(&[]);
     let resources = format!(
-        "output: [{{name: v, cmd: cat DIR/value}}], {}",
+        "output: [{{name: v, cmd: cat DIR/value, private: false}}], {}",
         lines(&["a='{{ outputs.v }}'", "z=end"])
     );
     for value in ["one", "two"] {

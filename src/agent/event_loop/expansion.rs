@@ -68,14 +68,17 @@ impl Agent {
         let Some(message) = Outcome::text_of(&mut run.result) else { return };
         let outputs = &self.desired.inputs().outputs;
         let predecessors = self.executor.engine.predecessors_of(&run.vertex.resource);
-        for value in predecessors.filter_map(|id| outputs.get(id)) {
-            *message = secrets::hide_input(message, value);
+        for (id, value) in predecessors.filter_map(|id| outputs.get_key_value(id)) {
+            if !self.is_public_output(id) {
+                *message = secrets::hide_input(message, value);
+            }
         }
         if !is_error {
             return;
         }
-        for value in outputs.values() {
-            if value.len() >= FOREIGN_BYTES_MIN && !value.contains(['/', '.']) {
+        for (id, value) in outputs {
+            let may_be_secret = value.len() >= FOREIGN_BYTES_MIN && !value.contains(['/', '.']);
+            if may_be_secret && message.contains(value) && !self.is_public_output(id) {
                 *message = message.replace(value, secrets::HIDDEN);
             }
         }

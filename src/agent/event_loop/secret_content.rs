@@ -9,13 +9,21 @@ use crate::agent::secret_files::{may_hold_secret, sealing_hosts};
 use quorate_base::ident::ResourceId;
 use quorate_base::secrets;
 use quorate_resources::graph::Origin;
-use quorate_resources::kind::{Outcome, Replaced};
+use quorate_resources::kind::{Outcome, Replaced, private};
 
 fn is_edit(id: &ResourceId) -> bool {
     matches!(id.kind(), "line" | "setting")
 }
 
 impl Agent {
+    /// Whether messages may show the value of this output.
+    pub(super) fn is_public_output(&self, id: &ResourceId) -> bool {
+        let vertex = self.executor.running.graph.vertices.get(id);
+        // The value may be older than the present mode of its file.
+        !self.desired.inputs().private_outputs.contains(id)
+            && vertex.is_some_and(|vertex| private::is_public_output(&vertex.fields))
+    }
+
     /// Forgets the replaced content of the files that may hold a secret, so that it gets no copy.
     pub(super) fn forget_secret_content(&mut self, ended: &mut [RunEnd]) {
         for run in ended {

@@ -402,7 +402,7 @@ fn role(crossing: &Crossing, version: Version) -> String {
     let cause = crossing.cause;
     let mut items_by_kind = BTreeMap::from([(
         "output",
-        vec!["{name: random, cmd: cat /proc/sys/kernel/random/uuid}".to_owned()],
+        vec!["{name: random, cmd: cat /proc/sys/kernel/random/uuid, private: false}".to_owned()],
     )]);
     for stake in &crossing.stakes {
         let resources = match version {

@@ -4,7 +4,7 @@
 
 use std::fs::{File, Metadata};
 use std::io::{self, ErrorKind, Read};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -44,6 +44,12 @@ const FIELDS: &[FieldDef] = &[
     ),
     FieldDef::text("value", "the value itself, usually received with `recv`")
         .also_called("content val"),
+    FieldDef::flag(
+        private::KEY,
+        "whether the value must be kept from other users and hosts; by default, only that of a \
+         `file` that other users cannot read",
+    )
+    .also_called("sensitive secret no_log"),
 ];
 
 const CONDUCT: Conduct = Conduct {
@@ -64,30 +70,39 @@ fn build(_: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Field
     let mut reader = Reader::new(fields);
     reader.no_nul(&["cmd", "shell", "user"]);
     reader.need(&["shell", "user", "timeout", "watchfiles"], "cmd");
-    let file = reader.absolute("file").map(|path| Output::File { path });
+    let file = reader.absolute("file").map(|path| Source::File { path });
     let line = exec::command(["cmd", "shell"], &Line::default(), &mut reader);
-    let command = line.map(|line| Output::Command {
+    let command = line.map(|line| Source::Command {
         line: Box::new(Line { user: reader.owned("user"), ..line }),
         limits: Limits { time: exec::timeout(&mut reader), signal: Signal::SIGTERM },
         watch_files: reader.absolutes("watchfiles"),
     });
     let is_private = private::is_marked(fields);
-    let text = reader.raw("value").map(|text| Output::Text { text, is_private });
+    let text = reader.raw("value").map(|text| Source::Text { text, is_private });
     let sources = [("file", file), ("cmd", command), ("value", text)];
     let mut sources = sources.into_iter().filter_map(|(field, source)| Some((field, source?)));
     let help = "set exactly one of `file`, `cmd` and `value`";
-    let (first, output) = sources.next().unwrap_or_else(|| {
+    let (first, source) = sources.next().unwrap_or_else(|| {
         reader.refuse("value", "the output has no source".to_owned(), help);
-        ("value", Output::Text { text: String::new(), is_private: false })
+        ("value", Source::Text { text: String::new(), is_private: false })
     });
     for (field, _) in sources {
         reader.refuse(field, format!("`{first}` and `{field}` cannot be used together"), help);
     }
-    reader.done(Arc::new(output) as Arc<dyn Resource>)
+    reader.done(
+        Arc::new(Output { source, is_private: private::declared(fields) }) as Arc<dyn Resource>
+    )
 }
 
 #[derive(Debug)]
-enum Output {
+struct Output {
+    source: Source,
+    /// What the site says.
+    is_private: Option<bool>,
+}
+
+#[derive(Debug)]
+enum Source {
     File { path: PathBuf },
     Command { line: Box<Line>, limits: Limits, watch_files: Vec<PathBuf> },
     Text { text: String, is_private: bool },
@@ -95,11 +110,11 @@ enum Output {
 
 impl Output {
     fn is_private(&self) -> bool {
-        match self {
-            Output::File { path } => !path.metadata().is_ok_and(|found| found.mode() & 0o004 != 0),
-            Output::Command { .. } => false,
-            Output::Text { is_private, .. } => *is_private,
-        }
+        self.is_private.unwrap_or_else(|| match &self.source {
+            Source::File { path } => !private::can_all_read(path),
+            Source::Command { .. } => false,
+            Source::Text { is_private, .. } => *is_private,
+        })
     }
 
     /// To hide each output everywhere would also hide names, addresses and versions.
@@ -107,9 +122,10 @@ impl Output {
         if secrets::is_public(text) {
             return;
         }
+        let is_unknown = self.is_private.is_none() && !matches!(self.source, Source::File { .. });
         if self.is_private() {
             secrets::keep(&id.to_string(), text);
-        } else if secrets::tokens(text).next().is_some() {
+        } else if is_unknown && secrets::tokens(text).next().is_some() {
             secrets::keep_suspected(&id.to_string(), text);
         }
     }
@@ -118,7 +134,7 @@ impl Output {
 #[async_trait]
 impl Resource for Output {
     fn recall_secrets(&self, id: &ResourceId, _: &Path) {
-        if let Output::File { path } = self
+        if let Source::File { path } = &self.source
             && let Ok(Ok(text)) = read_start(path).as_deref().map(text_of)
         {
             self.hide_if_sensitive(id, &text);
@@ -128,37 +144,37 @@ impl Resource for Output {
     fn watches(&self) -> Vec<Watch> {
         let watch =
             |path: &PathBuf, children| Watch::Path { path: path.as_path().into(), children };
-        match self {
-            Output::File { path } => {
+        match &self.source {
+            Source::File { path } => {
                 let links = targets(path);
                 [path].into_iter().chain(&links).map(|one| watch(one, false)).collect()
             }
-            Output::Command { watch_files, .. } => {
+            Source::Command { watch_files, .. } => {
                 watch_files.iter().map(|one| watch(one, true)).collect()
             }
-            Output::Text { .. } => Vec::new(),
+            Source::Text { .. } => Vec::new(),
         }
     }
 
     fn watches_vary(&self) -> bool {
-        matches!(self, Output::File { .. })
+        matches!(self.source, Source::File { .. })
     }
 
     fn relations(&self) -> Option<Relations> {
-        match self {
-            Output::File { path } => {
+        match &self.source {
+            Source::File { path } => {
                 Some(Relations { after: vec![path.clone()], ..Relations::default() })
             }
-            Output::Command { line, .. } => Relations::of_accounts(line.user.as_deref(), None),
-            Output::Text { .. } => None,
+            Source::Command { line, .. } => Relations::of_accounts(line.user.as_deref(), None),
+            Source::Text { .. } => None,
         }
     }
 
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
         // In a real run, another resource may create the file or install the program.
         let not_yet = |why| if cx.apply { Err(why) } else { Ok(Outcome::NotYet(why)) };
-        let text = match self {
-            Output::File { path } => {
+        let text = match &self.source {
+            Source::File { path } => {
                 let (shown, path) = (path.display(), path.clone());
                 match blocking(move || Ok(read_start(&path))).await? {
                     Ok(bytes) => text_of(&bytes).map_err(|why| format!("{shown} {why}"))?,
@@ -168,7 +184,7 @@ impl Resource for Output {
                     Err(error) => return Err(format!("cannot read {shown}: {error}")),
                 }
             }
-            Output::Command { line, limits, .. } => {
+            Source::Command { line, limits, .. } => {
                 let ended = match process::run_private(line, *limits, &cx.cancel).await {
                     Ok(ended) if ended.code == Some(0) => ended,
                     Ok(ended) => return not_yet(ended.describe(line)),
@@ -177,7 +193,7 @@ impl Resource for Output {
                 let text = ended.stdout.whole().ok_or(TOO_LONG).and_then(text_of);
                 text.map_err(|why| format!("the output of `{line}` {why}"))?
             }
-            Output::Text { text, .. } => {
+            Source::Text { text, .. } => {
                 text_of(text.as_bytes()).map_err(|why| format!("`value` {why}"))?
             }
         };
@@ -329,13 +345,19 @@ mod tests {
     #[test]
     fn public_key_is_no_secret_and_a_token_is_only_suspected() {
         let private = tempfile::NamedTempFile::new().unwrap();
-        let file = Output::File { path: private.path().to_owned() };
-        let open = Output::Text { text: String::new(), is_private: false };
+        let source = Source::File { path: private.path().to_owned() };
+        let file = Output { source, is_private: None };
+        let [open, public, declared] = [None, Some(false), Some(true)].map(|is_private| Output {
+            source: Source::Text { text: String::new(), is_private: false },
+            is_private,
+        });
         for (output, text, is_hidden, is_certain) in [
             (&open, "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5 root@h1", false, false),
             (&file, "ssh-rsa AAAAB3NzaC1yc2EAAAADAQAB root@h1", false, false),
             (&open, "xTIBA5rboUvnH4htodjb6e697QjLERt1NAB4mZqp8Dg=", true, false),
             (&file, "words of a private file", true, true),
+            (&public, "Release2027build17", false, false),
+            (&declared, "answer of a vault", true, true),
         ] {
             output.hide_if_sensitive(&ResourceId::new("output", "sensitive"), text);
             assert_eq!(secrets::hide(text) != text, is_hidden, "{text}");

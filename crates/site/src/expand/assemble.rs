@@ -10,7 +10,7 @@ use super::ends::{Index, Pattern, Target, patterns, patterns_here, rule_id};
 use super::fill::{Item, Link, Made, RESOURCES_MAX, bare_noop, is_hidden};
 use super::form::hash;
 use super::walk::{Frame, Placed, Walk};
-use super::{Expansion, default_locks};
+use super::{Expansion, default_locks, readers};
 use crate::yaml::findings::Findings;
 use crate::yaml::program::checks::{self, Passed};
 use crate::yaml::rules::shadowed;
@@ -644,7 +644,7 @@ impl<'w> Assembler<'w> {
     }
 
     fn finish(self, passed: &mut Option<Passed>) -> (Arc<Program>, Findings) {
-        let Assembler { mut program, mut rules, mut sink, .. } = self;
+        let Assembler { walk, mut program, mut rules, mut sink, .. } = self;
         if let Some(spec) = program.resources.get(RESOURCES_MAX) {
             sink.add(too_many(spec.span, RESOURCES_MAX, "resources"));
         }
@@ -655,6 +655,7 @@ impl<'w> Assembler<'w> {
         let program = Arc::new(program);
         if sink.errors == 0 {
             shadowed(&program.collect, &mut sink);
+            readers::check(walk, &program, &mut sink);
             let shared = match passed.take().filter(|last| last.covers(kind::all(), &program)) {
                 Some(last) => last.shared,
                 None => checks::between(kind::all(), &program, &mut sink),

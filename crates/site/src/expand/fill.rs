@@ -18,6 +18,7 @@ use super::form::{
 use super::item_list::ItemList;
 use super::masks::hides_something;
 use super::read::Role;
+use super::readers::FieldInput;
 use super::template_choice::TemplateChoice;
 use super::values::brief;
 use super::{Files, Source, SourceFlaw, missing_files, privacy};
@@ -54,6 +55,8 @@ pub(super) struct Expanded {
     pub(super) secrets: BTreeSet<String>,
     /// The resources and rules with these secrets. `None` means all items.
     pub(super) holders: Option<BTreeSet<ResourceId>>,
+    /// The fields that read a secret or an output.
+    pub(super) field_inputs: Vec<FieldInput>,
     /// Identifies the branches that the templates took.
     pub(super) trail: u64,
     /// Set if the items are those of an earlier expansion. Says why there is no new result.
@@ -98,6 +101,17 @@ impl Expanded {
 
     pub(super) fn error(&self) -> Option<&Diagnostic> {
         self.findings.iter().find(|found| found.is_error())
+    }
+}
+
+impl Made {
+    /// The resource that is declared or gathered.
+    pub(super) fn resource_id(&self) -> Option<&ResourceId> {
+        match self {
+            Made::Resource(spec) => Some(&spec.id),
+            Made::Rule(rule) => rule.gather.as_ref().map(|gather| &gather.id),
+            _ => None,
+        }
     }
 }
 
@@ -287,7 +301,10 @@ pub(super) fn expand(
         let scope = item.as_ref().map_or(context.scope, |item| item.scope(context.scope));
         let mut filler = Filler::new(Context { scope, ..context }, work);
         let made = filler.item(declaration, open);
-        let Filler { mut sink, links, taint, .. } = filler;
+        let Filler { mut sink, links, taint, tainted, .. } = filler;
+        if let Some(owner) = made.as_ref().and_then(Made::resource_id) {
+            all.field_inputs.extend(tainted.into_iter().map(|field| field.into_input(owner)));
+        }
         work.warnings.drain(earlier..).for_each(|found| sink.add(found));
         let error = sink.found.iter().find(|found| found.is_error());
         let (made, links) = match (made, error) {
@@ -432,6 +449,21 @@ struct Tainted {
     consumer: Consumer,
     span: Span,
     taint: Taint,
+}
+
+impl Tainted {
+    fn into_input(self, owner: &ResourceId) -> FieldInput {
+        let Tainted { field, consumer, span, taint } = self;
+        let has_secret = !taint.secrets.is_empty();
+        FieldInput {
+            owner: owner.clone(),
+            field,
+            consumer,
+            span,
+            has_secret,
+            outputs: taint.outputs,
+        }
+    }
 }
 
 /// Fills a declaration for one item.

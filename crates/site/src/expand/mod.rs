@@ -28,6 +28,7 @@
 //! | `exports` | finds the mistakes in exports that no host may get |
 //! | `exposure`, `lint`, `differences` | warn about the ways of secrets, and surprising values |
 //! | `privacy` | seals the private fields of an export |
+//! | `readers` | finds where a site must say who may read a value |
 //! | `explain` | says where a value or a resource comes from |
 
 mod assemble;
@@ -53,6 +54,7 @@ mod missing_files;
 mod patch;
 mod privacy;
 mod read;
+mod readers;
 mod reuse;
 mod samples;
 mod secret_map;

@@ -19,6 +19,7 @@ use quorate_base::ident::ResourceId;
 use quorate_base::secrets::age::SecretFlaw;
 use quorate_base::spec::UndoPolicy;
 use quorate_resources::graph::{PackageOrder, ResourceSpec};
+use quorate_resources::kind::private;
 use quorate_template::{Dialect, Value, Work};
 
 /// The results of the last expansion. Use a memo with one [`Source`] only. Hosts can share it, and
@@ -459,8 +460,11 @@ impl Walk<'_> {
     fn add_output(&mut self, frame: usize, spec: &ResourceSpec, host: Host<'_>) {
         let id = self.qualified(frame, &spec.id);
         let known = host.private.and_then(|private| private.outputs.get(&id)).cloned();
-        let stamp = hash(&spec.fields.iter().collect::<Vec<_>>());
-        let has_private_output = host.private.is_some_and(|it| it.private_outputs.contains(&id));
+        // `private` does not change the value, so a plan must not show its readers as changed.
+        let stamp =
+            hash(&Vec::from_iter(spec.fields.iter().filter(|(key, _)| *key != private::KEY)));
+        let has_private_output = private::declared(&spec.fields)
+            .unwrap_or_else(|| host.private.is_some_and(|it| it.private_outputs.contains(&id)));
         let (outputs, is_unknown) = (BTreeSet::from([id]), known.is_none());
         let taint = Taint { outputs, has_private_output, is_unknown, stamp, ..Taint::default() };
         let value = Value::Str(known.unwrap_or_else(|| taint.placeholder()));

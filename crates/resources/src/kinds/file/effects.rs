@@ -125,6 +125,9 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcome
     if is_private && exposes(wanted, &actions) {
         return Err(Trouble::Failed(format!("cannot write {name}: {}", privacy::IS_OPEN)));
     }
+    if is_private && wanted.group.is_some() && !wanted.has_mode() && !actions.is_empty() {
+        privacy::warn_about_group(rights.mode, job.in_graph);
+    }
     if job.recorder.is_some() || job.validation.is_some() {
         let new = next_token(&actions, &wanted.body, &mut material, job).map_err(cannot_look)?;
         let place = way.as_ref().map(DirEntry::of);

@@ -127,6 +127,10 @@ impl Wanted {
         self.state == State::Absent || matches!(self.form(), Form::File | Form::Link)
     }
 
+    pub(super) fn has_mode(&self) -> bool {
+        self.mode.is_some() || self.symbolic_mode.is_some()
+    }
+
     /// What is still wanted of a file that is written only once, after it exists.
     pub(super) fn without_content(&self) -> Wanted {
         Wanted { body: Body::Any, state: State::Undefined, once: false, ..self.clone() }

@@ -5,11 +5,13 @@ use std::path::Path;
 
 use super::Mode;
 use super::snapshot::Snapshot;
+use crate::kind::InGraph;
 use crate::ledger::{Claim, Entry, Fate, Part, Recorder};
 
 /// The bits that let the group and all others read and write.
 const SHARED: u32 = 0o066;
 const ALL_READ: u32 = 0o004;
+const GROUP_READS: u32 = 0o040;
 
 /// The mode of a new file with private content.
 pub(crate) const OWNER_ONLY: u32 = 0o600;
@@ -38,6 +40,14 @@ pub(crate) fn grants_reading(mode: &Mode) -> bool {
 
 pub(crate) fn is_private(mode: u32) -> bool {
     mode & ALL_READ == 0
+}
+
+/// For a private file with `group` and no `mode`. A site cannot tell if only the host knows that
+/// the content is private.
+pub(super) fn warn_about_group(mode: Option<u32>, in_graph: &InGraph) {
+    if mode.is_some_and(|mode| mode & GROUP_READS == 0) {
+        in_graph.warn("its content is private, so its group cannot read it; declare its `mode`");
+    }
 }
 
 /// Whether the change of an attribute from `now` to `before` lets further users in.
