@@ -379,3 +379,44 @@ fn old_list_of_keys_returns_without_the_revoked_ones() {
     has(&confirm(&site, ""), "its revoked keys do not come back");
     assert_eq!(site.read("o/authorized_keys").unwrap(), "ssh-rsa AAAA1 ann\n");
 }
+
+const PASSWORD: &str = "output: [{name: pw, value: sesame, private: true}]";
+
+#[test]
+fn forgotten_private_value_keeps_its_file_private() {
+    for (forget, content, mode) in
+        [("forget: ['setting[password]']", "password = sesame\n", 0o100_600), ("", "", 0o100_644)]
+    {
+        let site = with(&[("a.ini", "")]);
+        set_mode(&site, "a.ini", 0o644);
+        let setting = "setting: [{name: password, file: DIR/o/a.ini, value: '{{ outputs.pw }}'}]";
+        apply(
+            &site,
+            &format!("{PASSWORD}, file: [{{name: DIR/o/a.ini, mode: '0600'}}], {setting}"),
+        );
+
+        edit(&site, &format!("{forget}\n{}", removing("")));
+        apply_command(&site, &["--confirm", "all"]).exits(0);
+        assert_eq!(disk(&site)["a.ini"], (mode, content.to_owned()), "{forget}");
+    }
+}
+
+#[test]
+fn created_file_is_narrowed_for_its_first_private_value() {
+    let resources = |is_private: bool, value: &str| {
+        format!(
+            "output: [{{name: pw, value: {value}, private: {is_private}}}], \
+             file: [{{name: DIR/o/whole, content: '{{{{ outputs.pw }}}}'}}], \
+             setting: [{{name: password, file: DIR/o/a.ini, value: '{{{{ outputs.pw }}}}'}}]"
+        )
+    };
+    // The value may be new, or only the word of the site about it.
+    for first in ["public", "sesame"] {
+        let (old, new) = (with(&[]), with(&[]));
+        apply(&old, &resources(false, first));
+        apply(&old, &resources(true, "sesame"));
+        apply(&new, &resources(true, "sesame"));
+        assert_eq!(disk(&old)["whole"].0, 0o100_600);
+        assert_eq!(disk(&old), disk(&new), "{first}");
+    }
+}

@@ -111,7 +111,7 @@ impl Agent {
 
     /// Handles an event and all saves that follow from it. Returns the other effects.
     fn decide_and_save(&mut self, mut event: Event) -> Vec<Effect> {
-        let Executor { safeguards, copies, .. } = &mut self.executor;
+        let Executor { safeguards, copies, notes, .. } = &mut self.executor;
         let state_dir = &*self.state_dir;
         let site =
             HostSite { source: self.desired.source(), me: &self.desired.inputs().me, state_dir };
@@ -128,6 +128,7 @@ impl Agent {
                 for effect in undoer.step(view, &site, event) {
                     if let Effect::Save(mut revision) = effect {
                         originals::keep(&mut revision.ended, view.entries, copies, state_dir);
+                        notes.private_paths().note_undos(state_dir, &revision.ended, view.entries);
                         return Some(revision);
                     }
                     others.push(effect);

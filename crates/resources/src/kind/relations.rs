@@ -11,6 +11,7 @@ use super::Refreshes;
 use super::default_retry::{Attempt, FailureCause};
 use super::health::HealthBoard;
 use crate::kinds::authorized_key::KeyEntry;
+use crate::kinds::file::private_paths::PrivatePaths;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 
@@ -148,6 +149,7 @@ struct SharedNotes {
     warnings: Mutex<BTreeMap<ResourceId, Vec<String>>>,
     /// The files that are created for their owner alone, because an edit adds private content.
     private_files: Mutex<BTreeSet<PathBuf>>,
+    private_paths: PrivatePaths,
     /// Whether the host runs its deploy because a later one was rolled back.
     has_returned: std::sync::atomic::AtomicBool,
     /// The current runs that follow a failure or have failed themselves, with the cause.
@@ -195,6 +197,10 @@ impl Notes {
 
     pub(crate) fn has_returned(&self) -> bool {
         self.0.has_returned.load(std::sync::atomic::Ordering::Relaxed)
+    }
+
+    pub fn private_paths(&self) -> &PrivatePaths {
+        &self.0.private_paths
     }
 
     pub fn set_private_files(&self, paths: BTreeSet<PathBuf>) {

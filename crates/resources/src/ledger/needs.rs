@@ -27,6 +27,8 @@ pub(crate) struct Needs {
     /// The entries of package sources and versions that are undone at the same time. Each of them
     /// may only work together with the others.
     pub(crate) of_packaging: Vec<Entry>,
+    /// For each path, the resources whose content or edits are undone at the same time.
+    pub(crate) emptied: BTreeMap<String, BTreeSet<String>>,
     /// The keywords of sshd that the site goes on setting, in lower case.
     pub(crate) ssh_keywords: BTreeSet<String>,
     /// Where an undo notes what a later rollback needs.
@@ -47,12 +49,17 @@ impl Needs {
         Needs {
             of_packaging: self.of_packaging.clone(),
             ledger: self.ledger.clone(),
+            emptied: self.emptied.clone(),
             ..Needs::new(self.leaving.clone(), Vec::new())
         }
     }
 
     pub(crate) fn is_leaving(&self, object: &str) -> bool {
         self.leaving.contains(object)
+    }
+
+    pub(crate) fn is_emptied_by(&self, path: &str, resource: &str) -> bool {
+        self.emptied.get(path).is_some_and(|resources| resources.contains(resource))
     }
 
     /// The names of the declared units.

@@ -9,6 +9,7 @@ use super::Work;
 use crate::graph::{Graph, Vertex};
 use crate::kind::{VALIDATE, str_field};
 use crate::kinds::account::rules;
+use crate::kinds::file::private_paths::removes_content;
 use crate::kinds::pkg;
 use crate::kinds::puppet::twin;
 use crate::kinds::validate::set_of;
@@ -97,6 +98,10 @@ pub fn steps<'e>(
         needs.ssh_keywords = ssh_keywords(graph);
     }
     needs.ledger = Some(ledger.clone());
+    for entry in entries.iter().filter(|entry| removes_content(entry)) {
+        let resources = needs.emptied.entry(entry.claim.object.clone()).or_default();
+        resources.insert(entry.owner.resource.clone());
+    }
     let needs = Arc::new(needs);
     let kept = Arc::default();
     let mut groups: BTreeMap<&str, Vec<&Entry>> = BTreeMap::new();

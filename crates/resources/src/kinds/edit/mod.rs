@@ -7,15 +7,16 @@
 mod group;
 
 use std::cell::RefCell;
-use std::fs::{File, Metadata, Permissions};
+use std::fs::{File, Metadata};
 use std::io::{self, Read, Write};
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 pub(super) use self::group::DraftWriter;
 pub use self::group::EditGroup;
 use super::account::rules;
+use super::file::private_content::{Written, narrow_for_edit, note_run};
 use super::file::{Mode, privacy};
 use super::lines;
 use crate::kind::{COPY_BYTES_MAX, Context, Outcome, Preview, Replaced, Validation, Watch};
@@ -164,8 +165,6 @@ pub(super) fn content_part(
     let at = ConfinedPath { path: &target, within: cx.within.as_deref() };
     let declared = is_private.then(|| cx.in_graph.mode_of(path).and_then(Mode::parse)).flatten();
     let may_be_open = !is_private || declared.as_ref().is_some_and(privacy::grants_reading);
-    // The mode that the file has when its `file` resource has run, which may be later.
-    let final_mode = |now| declared.as_ref().map_or(now, |mode| mode.apply(now, false));
     let swapped = RefCell::new(None::<Swapped>);
     let plan = |old: &[u8]| match &cx.replaces {
         Some(edits) => {
@@ -175,21 +174,8 @@ pub(super) fn content_part(
     };
     let overwritten = RefCell::new(None::<Vec<u8>>);
     let save = |old: Option<&[u8]>, new: Option<&[u8]>| {
-        if new.is_some()
-            && !may_be_open
-            && let Some(file) = open_in(at.open_directory(false), at.path)?
-            && let found = file.metadata().map_err(|error| explain(path, &error))?
-            && !privacy::is_private(found.mode())
-        {
-            let mode = found.mode() & final_mode(found.mode());
-            if !privacy::is_private(mode) {
-                return Err(format!("cannot edit {}: {}", path.display(), privacy::IS_OPEN));
-            }
-            // The edit notices the new mode, and starts over.
-            if cx.apply {
-                file.set_permissions(Permissions::from_mode(mode))
-                    .map_err(|error| explain(path, &error))?;
-            }
+        if !may_be_open && let Some(file) = open_in(at.open_directory(false), at.path)? {
+            narrow_for_edit((&file, at.path), declared.as_ref(), new.is_some(), cx)?;
         }
 
         let lost = old.zip(new).filter(|(old, new)| needs_copy(old, new, cx));
@@ -233,6 +219,7 @@ pub(super) fn content_part(
         new_file.mode = mode;
     }
     let outcome = change_in_run(&at, new_file, cx, &plan, &save)?;
+    note_run(at.path, if is_private { Written::PrivateValue } else { Written::OpenEdit }, cx);
     if let Some(content) = overwritten.into_inner() {
         cx.outbox.replaced(Replaced::new(path.to_owned(), content));
     }
@@ -448,6 +435,7 @@ fn read(at: &impl Location) -> Result<Option<Snapshot>, String> {
 mod tests {
     use std::cell::Cell;
     use std::fs;
+    use std::os::unix::fs::PermissionsExt;
 
     use super::*;
 

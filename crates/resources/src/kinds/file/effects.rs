@@ -20,6 +20,7 @@ use super::job::{Job, Trouble, os_reason};
 use super::mirror::{Mirror, managed_below};
 use super::plan::{Action, Body, Ids, Observed, Rights, State, Wanted, describe, in_turn, plan};
 use super::privacy;
+use super::private_content::{self, PathFacts, Written};
 use super::root::Root;
 use super::snapshot::{DIRECTORY, MISSING, link_token};
 use super::staged;
@@ -69,10 +70,17 @@ pub(super) fn run(path: &Path, wanted: &Wanted, cx: &Context) -> Result<Outcome,
         recorder: cx.recorder.as_deref(),
         validation: cx.validation.as_deref(),
     };
-    if cx.apply && !wanted.directory {
-        return path_lock::alone(path, || converge(path, wanted, &job));
+    if !cx.apply || wanted.directory {
+        return converge(path, wanted, &job);
     }
-    converge(path, wanted, &job)
+
+    let outcome = path_lock::alone(path, || converge(path, wanted, &job))?;
+    if wanted.has_private_content() {
+        private_content::note_run(path, Written::PrivateValue, cx);
+    } else if wanted.has_content() && !wanted.once {
+        private_content::note_run(path, Written::OpenFile, cx);
+    }
+    Ok(outcome)
 }
 
 fn converge<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcome, String> {
@@ -110,7 +118,7 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcome
     if wanted.once && matches!(observed, Observed::File { .. } | Observed::Link { .. }) {
         return Err(Trouble::Raced(format!("another program keeps creating {name}")));
     }
-    let is_private = matches!(&wanted.body, Body::Content(content) if content.is_private());
+    let is_private = wanted.has_private_content();
     let implied = implied_mode(path, wanted, &observed, material.mode(&observed), is_private, job);
     let mode = wanted.mode_for(&observed, ids, implied);
     let rights = Rights { ids, mode: mode.or_else(|| kept_mode(path, wanted, &observed, job)) };
@@ -245,6 +253,9 @@ fn implied_mode(
         return copied;
     }
     match observed {
+        Observed::File { attributes, same } if is_private => {
+            PathFacts::of_job(job).narrowed_mode(path, attributes.mode, !same)
+        }
         Observed::File { .. } => copied,
         _ if is_private || job.in_graph.notes.is_private_file(path) => {
             let kept = privacy::kept_mode(path, job.recorder);

@@ -28,6 +28,8 @@ mod overrides;
 mod path;
 mod plan;
 pub(crate) mod privacy;
+pub(crate) mod private_content;
+pub(crate) mod private_paths;
 pub(super) mod request;
 pub(super) mod root;
 pub(super) mod route;

@@ -127,6 +127,10 @@ impl Wanted {
         self.state == State::Absent || matches!(self.form(), Form::File | Form::Link)
     }
 
+    pub(super) fn has_private_content(&self) -> bool {
+        matches!(&self.body, Body::Content(content) if content.is_private())
+    }
+
     pub(super) fn has_mode(&self) -> bool {
         self.mode.is_some() || self.symbolic_mode.is_some()
     }

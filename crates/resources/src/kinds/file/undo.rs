@@ -16,9 +16,9 @@ use nix::unistd::{getegid, geteuid};
 use super::archive::ALL_PATHS;
 use super::entry::{DirEntry, EntryInfo, EntryKind};
 use super::plan::{Attributes, Ids, Rights};
-use super::privacy;
 use super::snapshot::{DIRECTORY, MISSING, Snapshot, digest_of};
 use super::tree_rights::undo::{self as tree, Attribute};
+use super::{privacy, private_content};
 use crate::gate::Risk;
 use crate::kind::fields::{flag, text};
 use crate::kind::{ARCHIVE, Recorder, VALIDATE};
@@ -542,6 +542,13 @@ fn undo_attribute(path: &Path, job: &Job) -> io::Result<Effect> {
     if !job.entry.written.contains(&now.to_string()) {
         return Ok(Effect::kept("others have changed its owner or mode"));
     }
+    let opens = privacy::opens(part, now, before, || privacy::is_private(found.mode));
+    if opens && private_content::outlasts_undos(path, job) {
+        return Ok(Effect::kept(private_content::STAYS_PRIVATE));
+    }
+    if opens && private_content::is_deleted_next(path, job) {
+        return Ok(Effect::Nothing);
+    }
     if job.cx.apply {
         stage(path, None, job)?;
         match part {
@@ -550,8 +557,6 @@ fn undo_attribute(path: &Path, job: &Job) -> io::Result<Effect> {
             _ => place.set_mode(before)?,
         }
     }
-    let reopens = job.is_rollback()
-        && privacy::opens(part, now, before, || privacy::is_private(found.mode))
-        && job.cx.managed.paths().contains(path);
+    let reopens = job.is_rollback() && opens && job.cx.managed.paths().contains(path);
     Ok(Effect::Undone(PUT_BACK).with_harm(reopens.then_some(Risk::Exposes)))
 }

@@ -16,6 +16,7 @@ use crate::kinds::file::entry::{DirEntry, EntryKind};
 use crate::kinds::file::job::Job;
 use crate::kinds::file::plan::{Rights, SET_ID_BITS};
 use crate::kinds::file::privacy;
+use crate::kinds::file::private_content::outlasts_undos;
 use crate::kinds::file::root::Root;
 use crate::ledger::{self, Effect, Ledger, PUT_BACK, Part};
 use crate::machine::atomic_write::write_state;
@@ -159,10 +160,11 @@ pub(in crate::kinds::file) fn put_back(path: &Path, job: &ledger::Job) -> io::Re
         }
 
         let is_private = || privacy::is_private(member.found.attributes.mode);
-        if !job.is_rollback()
-            && member.found.sort != EntryKind::Directory
-            && managed.contains(&path.join(&member.path))
+        let whole = path.join(&member.path);
+        let is_filled = !job.is_rollback() && managed.contains(&whole);
+        if member.found.sort != EntryKind::Directory
             && privacy::opens(&attribute.of_one_path(), written, before, is_private)
+            && (is_filled || outlasts_undos(&whole, job))
         {
             stays_private = true;
             continue;
