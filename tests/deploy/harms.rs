@@ -310,15 +310,12 @@ fn rollback_returns_a_file_as_private_as_it_was() {
 #[ignore = "needs etcd"]
 fn rollback_creates_a_file_as_private_as_it_was() {
     let cluster = pair();
-    cluster.write("x", "x");
-    let files = |mode: &str| {
-        format!("file: [{{name: 'HOME/f', content: x{mode}}}, {{name: 'HOME/g', source: x{mode}}}]")
-    };
+    let files = |mode: &str| format!("file: [{{name: 'HOME/f', content: x{mode}}}]");
     for resources in [files(""), files(", mode: '0600'"), files(""), String::new()] {
         deploy(&cluster, "", &resources, &["--again"]).exits(0);
     }
     cluster.ask(&["rollback"]).exits(0);
-    assert_eq!(["f", "g"].map(|name| mode_of(&cluster, "h2", name)), [0o600; 2]);
+    assert_eq!(mode_of(&cluster, "h2", "f"), 0o600);
 }
 
 #[test]
@@ -483,4 +480,29 @@ fn plan_promises_no_edit_of_a_file_with_once() {
     let plan = deploy(&cluster, "", &resources("second"), &["--dry-run"]).exits(0);
     let plan = plan.says("applies only if it is missing").all();
     assert!(!plan.contains("second") && !plan.contains("refreshed"), "{plan}");
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn copy_follows_its_source_in_a_deploy_and_a_rollback() {
+    let cluster = pair();
+    cluster.write("x", "x");
+    let deploy_with = |mode, flags: &[&str]| {
+        let source = cluster.directory().join("x");
+        fs::set_permissions(source, fs::Permissions::from_mode(mode)).unwrap();
+        deploy(&cluster, "", "file: [{name: 'HOME/f', source: x}]", flags)
+    };
+    let mode = || mode_of(&cluster, "h2", "f");
+
+    deploy_with(0o600, &[]).exits(0);
+    let refused = deploy_with(0o644, &[]).exits(1).says("gets the mode 0644");
+    assert_eq!(mode(), 0o600);
+    deploy_with(0o644, &[&advised_flag(&refused)]).exits(0);
+    assert_eq!(mode(), 0o644);
+
+    deploy_with(0o600, &["--again"]).exits(0);
+    assert_eq!(mode(), 0o600);
+    cluster.ask(&["rollback"]).exits(1).says("gets the mode 0644");
+    cluster.ask(&["rollback", "--confirm", "all"]).exits(0);
+    assert_eq!(mode(), 0o644);
 }

@@ -420,3 +420,30 @@ fn created_file_is_narrowed_for_its_first_private_value() {
         assert_eq!(disk(&old), disk(&new), "{first}");
     }
 }
+
+#[test]
+fn private_copy_widens_only_after_confirmation() {
+    let site = with(&[("theirs", "text")]);
+    set_mode(&site, "theirs", 0o600);
+    put(&site, "tree/f", "text");
+    let set_source = |mode| {
+        fs::set_permissions(site.path("tree/f"), fs::Permissions::from_mode(mode)).unwrap();
+    };
+    let modes = || ["copy", "joined", "tree/f", "theirs"].map(|name| disk(&site)[name].0 & 0o777);
+    let resources = "file: [{name: DIR/o/copy, source: tree/f}, \
+        {name: DIR/o/theirs, source: tree/f}, {name: DIR/o/joined, fragments: [tree/f]}, \
+        {name: DIR/o/tree/, source: tree/, recurse: true}]";
+    set_source(0o600);
+    confirm(&site, resources);
+
+    set_source(0o644);
+    has(&apply(&site, resources), "stays private");
+    apply_command(&site, &[]).exits(1).says("/o/tree/f gets the mode 0644");
+    assert_eq!(modes(), [0o600; 4]);
+    confirm(&site, resources);
+    assert_eq!(modes(), [0o644, 0o644, 0o644, 0o600]);
+
+    set_source(0o600);
+    apply_command(&site, &[]).exits(0);
+    assert_eq!(modes(), [0o600; 4]);
+}

@@ -1,14 +1,16 @@
 //! Finds the destructive changes of `quorate apply` before its first resource runs, so that the
 //! command can ask as a deploy does.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
 use super::Agent;
 use crate::agent::undo::HostSite;
+use quorate_base::ident::ResourceId;
 use quorate_exchange::deploy::harm::Harms;
 use quorate_resources::gate::Risk;
 use quorate_resources::graph::{Origin, Vertex};
+use quorate_resources::kind::file::copied_mode::find_widenings;
 use quorate_resources::kind::{Harm, Outcome, PathsInGraph, Stake, validate};
 use quorate_resources::ledger::{self, Entries, Entry, Fate, Hold, Reason, UndoForecast};
 use quorate_resources::undo::{self, Inputs, Undoer};
@@ -41,7 +43,9 @@ impl Agent {
             return true;
         };
         // The last run has finished this very site, and reading its ledger would only cost time.
-        if self.executor.safeguards.ledger.settlement().is_some() && !self.is_new_site() {
+        // The digest of a site does not cover the modes of its files, though.
+        let is_settled = self.executor.safeguards.ledger.settlement().is_some();
+        if is_settled && !self.is_new_site() && self.widenings().is_empty() {
             return true;
         }
 
@@ -85,7 +89,30 @@ impl Agent {
                 forecasts.push(UndoForecast { resource, harms: vec![risk], ..Default::default() });
             }
         }
+        for (resource, details) in self.widenings() {
+            let harms = vec![Risk::Exposes];
+            forecasts.push(UndoForecast { resource, harms, details, ..Default::default() });
+        }
         forecasts
+    }
+
+    fn widenings(&self) -> BTreeMap<String, Vec<String>> {
+        find_widenings(self.base_graph(), &self.executor.safeguards.ledger, &self.state_dir)
+    }
+
+    /// Tells the copies which wider modes are confirmed. Returns those that have waited for that.
+    pub(super) fn pass_on_confirmations(&self) -> BTreeSet<ResourceId> {
+        let history = &self.desired.source().history;
+        let widenings = self.executor.notes.widenings();
+        let mut waiting = widenings.take_confirmations(history, &self.undos.confirmed);
+        waiting.retain(|id| self.base_graph().vertices.contains_key(id));
+        waiting
+    }
+
+    pub(super) async fn run_waiting_copies(&mut self, copies: BTreeSet<ResourceId>) {
+        if !copies.is_empty() {
+            self.executor.run_again(copies).await;
+        }
     }
 
     /// The entries whose undos the next plan runs or holds.

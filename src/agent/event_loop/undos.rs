@@ -201,7 +201,9 @@ impl Agent {
     async fn start_graph(&mut self, graph: Arc<Graph>) {
         self.executor.notes.set_private_files(crate::agent::private_files::of(&graph));
         self.update_guard();
+        let copies = self.pass_on_confirmations();
         self.executor.run_graph(graph).await;
+        self.run_waiting_copies(copies).await;
         self.executor.retry_held_changes().await;
     }
 
@@ -304,6 +306,7 @@ impl Agent {
             // Another deploy or a confirmed rollback may leave the graph as it is.
             self.update_guard();
             self.executor.retry_held_changes().await;
+            self.run_waiting_copies(self.pass_on_confirmations()).await;
         }
         let only_checks =
             self.pause.forbids_changes() || !self.executor.services.held.changes().is_empty();

@@ -11,6 +11,7 @@ use super::Refreshes;
 use super::default_retry::{Attempt, FailureCause};
 use super::health::HealthBoard;
 use crate::kinds::authorized_key::KeyEntry;
+use crate::kinds::file::copied_mode::Widenings;
 use crate::kinds::file::private_paths::PrivatePaths;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
@@ -150,6 +151,7 @@ struct SharedNotes {
     /// The files that are created for their owner alone, because an edit adds private content.
     private_files: Mutex<BTreeSet<PathBuf>>,
     private_paths: PrivatePaths,
+    widenings: Widenings,
     /// Whether the host runs its deploy because a later one was rolled back.
     has_returned: std::sync::atomic::AtomicBool,
     /// The current runs that follow a failure or have failed themselves, with the cause.
@@ -201,6 +203,10 @@ impl Notes {
 
     pub fn private_paths(&self) -> &PrivatePaths {
         &self.0.private_paths
+    }
+
+    pub fn widenings(&self) -> &Widenings {
+        &self.0.widenings
     }
 
     pub fn set_private_files(&self, paths: BTreeSet<PathBuf>) {

@@ -130,11 +130,16 @@ impl Notes<'_> {
     /// Notes that the run replaces the value `now` with `new`. The change may still fail, so `now`
     /// goes on counting if the agent has written it.
     pub(crate) fn writes(&mut self, part: &Part, now: Option<&str>, new: &str) {
+        // A path is created again with the last mode, so a mode that returns must move to the end.
+        let is_known = |written: &[String]| match part {
+            Part::Mode => written.last().is_some_and(|last| last == new),
+            _ => written.iter().any(|old| old == new),
+        };
         if let Some((entry, is_changed)) = self.find(part)
-            && !entry.written.iter().any(|old| old == new)
+            && !is_known(&entry.written)
         {
-            let forgets_a_value = entry.written.iter().any(|old| Some(&**old) != now);
-            entry.written.retain(|old| Some(&**old) == now);
+            let forgets_a_value = entry.written.iter().any(|old| Some(&**old) != now && old != new);
+            entry.written.retain(|old| Some(&**old) == now && old != new);
             entry.written.push(new.to_owned());
             *is_changed = true;
             self.forgets_a_value |= forgets_a_value;

@@ -15,6 +15,7 @@ use quorate_exchange::deploy::{self, Deploys, Directory, RunningDeploy};
 use quorate_exchange::questions::PlannedChange;
 use quorate_resources::gate::Risk;
 use quorate_resources::graph::{Graph, Vertex};
+use quorate_resources::kind::file::copied_mode::find_widenings;
 use quorate_resources::ledger::{self, Deploy, Entry, Fate, Part, Passage, UndoForecast};
 use quorate_resources::undo::History;
 
@@ -71,6 +72,7 @@ impl DryRun {
         self.note_staying_rights(&private, &mut all);
         self.note_staying_accounts(&changed, &mut all);
         self.note_overwrites(&graph, &mut all).await;
+        self.note_widenings(&graph, &mut all).await;
         if matches!(change, PlannedChange::Rollback { .. }) {
             Self::note_lost_modes(&private, &graph, &mut all);
             self.note_returning_access(&graph, &mut all).await;
@@ -230,6 +232,19 @@ impl DryRun {
             {
                 all.of(new.id.to_string()).harms.push(Risk::Overwrites);
             }
+        }
+    }
+
+    /// Names the private copies whose source has more readers.
+    async fn note_widenings(&self, graph: &Arc<Graph>, all: &mut Forecasts) {
+        let graph = graph.clone();
+        let ledger = self.ledger.clone();
+        let state_dir = self.around.state_dir.clone();
+        let found = task::spawn_blocking(move || find_widenings(&graph, &ledger, &state_dir)).await;
+        for (resource, changes) in found.unwrap_or_default() {
+            let forecast = all.of(resource);
+            forecast.harms.push(Risk::Exposes);
+            forecast.details.extend(changes);
         }
     }
 

@@ -15,6 +15,7 @@ use quorate_base::store::Store;
 use quorate_exchange::deploy::harm::{HarmfulChange, Inventory, NewAccess};
 use quorate_exchange::deploy::preview::{Difference, Preview, ResourceChange};
 use quorate_resources::gate::{Occasion, Risk, Trigger, needs_confirmation};
+use quorate_resources::kind::file::copied_mode::follows_source;
 use quorate_resources::kind::{Harm, Stake, str_field};
 use quorate_resources::ledger::{self, Passage};
 use quorate_resources::undo::consent::site_subject;
@@ -162,6 +163,15 @@ impl Checked {
         let earlier = BTreeMap::from_iter(pins(old));
         let has_new_pin = pins(new).any(|(id, fields)| earlier.get(id) != Some(&fields));
         if has_new_pin {
+            self.ask_without_undos(host);
+        }
+    }
+
+    /// Asks a host with copies whether one of them would get more readers. An earlier deploy or
+    /// version may have left it private, so the two sites cannot tell.
+    pub(super) fn note_copies(&mut self, host: &HostName, new: &Part) {
+        let mut resources = new.program.iter().flat_map(|program| &program.resources);
+        if new.is_site && resources.any(|spec| follows_source(&spec.id, &spec.fields)) {
             self.ask_without_undos(host);
         }
     }

@@ -450,6 +450,7 @@ fn compare(
         }
         if let ([Some(old), Some(new)], Some(_)) = (own, change.new) {
             checked.note_upgrades(&host, old, new);
+            checked.note_copies(&host, new);
         }
         match (result, new) {
             (

@@ -60,7 +60,8 @@ impl<'a> Material<'a> {
         }
     }
 
-    /// The mode to use if the resource declares none. It depends on where the content comes from.
+    /// The mode to use if the resource declares none, unless [`super::copied_mode`] allows more.
+    /// It depends on where the content comes from.
     ///
     /// - A copy gets the permissions of its source, but an existing path gets no new readers.
     /// - A new file made of fragments gets the permissions that all fragments share.
@@ -83,6 +84,11 @@ impl<'a> Material<'a> {
                 _ => mode & COPIED_BITS,
             }),
         }
+    }
+
+    /// The permissions of the source, or those that all fragments share.
+    pub(super) fn source_mode(&self) -> Option<u32> {
+        self.mode(&Observed::Missing)
     }
 
     /// Whether the file at `place` already has the wanted content.

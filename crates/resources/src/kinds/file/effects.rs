@@ -15,6 +15,7 @@ use nix::errno::Errno;
 use nix::unistd::{Group, User};
 
 use super::content::{Material, sources};
+use super::copied_mode;
 use super::entry::{DirEntry, EntryKind, Filling, Unsteady};
 use super::job::{Job, Trouble, os_reason};
 use super::mirror::{Mirror, managed_below};
@@ -119,7 +120,9 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcome
         return Err(Trouble::Raced(format!("another program keeps creating {name}")));
     }
     let is_private = wanted.has_private_content();
-    let implied = implied_mode(path, wanted, &observed, material.mode(&observed), is_private, job);
+    let copied =
+        followed_mode(path, wanted, &observed, &material, job).or(material.mode(&observed));
+    let implied = implied_mode(path, wanted, &observed, copied, is_private, job);
     let mode = wanted.mode_for(&observed, ids, implied);
     let rights = Rights { ids, mode: mode.or_else(|| kept_mode(path, wanted, &observed, job)) };
     let actions = match plan(&observed, wanted, rights) {
@@ -130,6 +133,11 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcome
         Err(problem) => return Err(Trouble::Failed(format!("{name} {problem}"))),
     };
     refuse_managed(path, &name, wanted, &actions, job)?;
+    if let Observed::File { attributes, .. } | Observed::Directory { attributes, .. } = observed
+        && let Some(mode) = rights.mode
+    {
+        copied_mode::note_change(path, attributes.mode, mode, job);
+    }
     if is_private && exposes(wanted, &actions) {
         return Err(Trouble::Failed(format!("cannot write {name}: {}", privacy::IS_OPEN)));
     }
@@ -230,6 +238,29 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcome
         (false, true) => Outcome::Changed(words),
         (false, false) => Outcome::WouldChange(words),
     })
+}
+
+/// The whole mode of the source, if an existing copy takes more of it than any path would.
+fn followed_mode(
+    path: &Path,
+    wanted: &Wanted,
+    observed: &Observed,
+    material: &Material<'_>,
+    job: &Job<'_>,
+) -> Option<u32> {
+    let copied = material.source_mode().filter(|_| !wanted.has_mode())?;
+    let follows = match (&wanted.body, *observed) {
+        // Version 0.10 has left the other bits of such a file alone, so they wait for a write.
+        (Body::Fragments(_), Observed::File { attributes, same: false }) => {
+            copied_mode::may_follow(path, attributes.mode, copied, job)
+        }
+        (Body::Copy(_) | Body::Fragments(_), Observed::File { attributes, .. })
+        | (Body::Tree { .. }, Observed::Directory { attributes, .. }) => {
+            copied_mode::may_widen(path, attributes.mode, copied, job)
+        }
+        _ => false,
+    };
+    follows.then_some(copied)
 }
 
 /// The mode of a path without a declared one. `copied` is what the source of its content says.

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use nix::errno::Errno;
 
 use super::archive::Neighbour;
+use super::copied_mode;
 use super::entry::{DirEntry, EntryInfo, EntryKind, Filling, Unsteady};
 use super::job::{Job, Trouble, os_reason};
 use super::plan::{Ids, Rights};
@@ -100,6 +101,7 @@ impl Mirror<'_> {
             None => BTreeMap::new(),
         };
         let wants = self.source.as_ref().map_or(&nothing, |source| &source.wants);
+        terms.widened = widened_paths(self.path, &found, wants, &terms, job);
         let plan = |terms: &Terms| {
             tree::plan(&found, wants, terms).map_err(|problem| {
                 Trouble::Failed(format!("{} {problem}", self.path.join(problem.path()).display()))
@@ -205,6 +207,35 @@ impl Mirror<'_> {
         }
         Ok(())
     }
+}
+
+/// The private copies below `base` that take the wider mode of their source.
+fn widened_paths(
+    base: &Path,
+    found: &BTreeMap<PathBuf, Found>,
+    wants: &BTreeMap<PathBuf, Want>,
+    terms: &Terms,
+    job: &Job<'_>,
+) -> BTreeSet<PathBuf> {
+    let mut widened = BTreeSet::new();
+    for (path, want) in wants {
+        let Some(Found { thing, attributes }) = found.get(path) else { continue };
+        let (now, copied) = (attributes.mode & tree::COPIED_BITS, want.mode & tree::COPIED_BITS);
+        let stays = matches!(
+            (thing, &want.form),
+            (Thing::File { .. }, Form::File) | (Thing::Directory { .. }, Form::Directory)
+        );
+        if now == copied || !stays || terms.others.contains(path) {
+            continue;
+        }
+
+        let whole = base.join(path);
+        copied_mode::note_change(&whole, now, copied, job);
+        if copied_mode::may_widen(&whole, now, copied, job) {
+            widened.insert(path.clone());
+        }
+    }
+    widened
 }
 
 /// The paths below `path` that other resources manage. Symbolic links are not resolved.
@@ -386,11 +417,11 @@ fn record(
             Err(error) if missing(&error) => None,
             place => Some(place.map_err(|error| failed(whole, "read", &error))?),
         };
-        let mode = (!matches!(want.form, Form::Link(_))).then_some(want.mode & tree::COPIED_BITS);
         let now =
             place.as_ref().and_then(|place| place.look().ok()?).map(|seen| seen.attributes.mode);
         let mode =
-            mode.map(|mode| now.map_or(mode, |now| super::privacy::without_new_readers(mode, now)));
+            now.map_or(want.mode & tree::COPIED_BITS, |now| terms.copied_mode(path, want, now));
+        let mode = (!matches!(want.form, Form::Link(_))).then_some(mode);
         let rights = Rights { ids: terms.ids, mode };
         let intent =
             Intent { path: whole, place, rights, has_content: want.form != Form::Directory, new };

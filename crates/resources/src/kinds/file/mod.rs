@@ -17,6 +17,7 @@
 pub(crate) mod archive;
 mod consents;
 mod content;
+pub mod copied_mode;
 pub(super) mod download;
 mod effects;
 pub(super) mod entry;
@@ -132,8 +133,8 @@ const FIELDS: &[FieldDef] = &[
     FieldDef::text(
         "mode",
         "permissions such as `0644`, `4755` or `u=rwX,go-w`; default: the mode of `source`, or \
-         else 0644 for a new file, 0600 with private content, and 0755 for a new directory; an \
-         existing path gets no new readers",
+         else 0644 for a new file, 0600 with private content, and 0755 for a new directory; a \
+         path of others gets no new readers",
     )
     .also_called("permissions permission perms chmod"),
     FieldDef::text(

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use thiserror::Error;
 
 use super::plan::{Attributes, Ids, Rights, differences, kept};
+use super::privacy::without_new_readers;
 
 /// The mode bits that a copy gets from its source. The set-user-id, set-group-id and sticky bits
 /// are never copied.
@@ -72,12 +73,20 @@ pub(super) struct Terms {
     pub(super) others: BTreeSet<PathBuf>,
     /// The paths that a purge must not remove. Everything below them is protected, too.
     pub(super) spared: BTreeSet<PathBuf>,
+    /// The existing paths that may get further readers from their source.
+    pub(super) widened: BTreeSet<PathBuf>,
 }
 
 impl Terms {
     /// Whether another resource manages this path, or a path below it.
     pub(super) fn holds_others(&self, path: &Path) -> bool {
         holds(&self.others, path)
+    }
+
+    /// The permissions that an existing path with the mode `now` takes from its source.
+    pub(super) fn copied_mode(&self, path: &Path, want: &Want, now: u32) -> u32 {
+        let copied = want.mode & COPIED_BITS;
+        if self.widened.contains(path) { copied } else { without_new_readers(copied, now) }
     }
 
     /// Whether a purge must leave this path alone.
@@ -197,7 +206,8 @@ fn one(
     terms: &Terms,
     steps: &mut Vec<Step>,
 ) -> Result<(), Problem> {
-    let rights = Rights { ids: terms.ids, mode: Some(mode_of(found.attributes, want)) };
+    let rights =
+        Rights { ids: terms.ids, mode: Some(mode_of(path, found.attributes, want, terms)) };
     match (&found.thing, &want.form) {
         (Thing::Directory { .. }, Form::Directory) | (Thing::File { same: true }, Form::File) => {
             settle(path, found.attributes, rights, steps);
@@ -237,12 +247,12 @@ fn one(
 
 /// The mode that an existing entry should have. The permissions come from the matching entry in the
 /// source tree. A directory keeps its own special bits, such as set-group-id.
-fn mode_of(there: Attributes, want: &Want) -> u32 {
+fn mode_of(path: &Path, there: Attributes, want: &Want, terms: &Terms) -> u32 {
     let special = match want.form {
         Form::Directory => there.mode & 0o7000,
         Form::File | Form::Link(_) => 0,
     };
-    special | super::privacy::without_new_readers(want.mode & COPIED_BITS, there.mode)
+    special | terms.copied_mode(path, want, there.mode)
 }
 
 fn settle(path: &Path, there: Attributes, rights: Rights, steps: &mut Vec<Step>) {
