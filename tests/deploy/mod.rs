@@ -25,6 +25,7 @@ mod losing;
 mod mcl;
 mod moving;
 mod new_hosts;
+mod old_hosts;
 mod order;
 mod planning;
 mod private;

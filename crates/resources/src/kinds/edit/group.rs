@@ -83,6 +83,12 @@ impl EditGroup {
         Some(slot.as_ref()?.0.content().unwrap_or_default().to_vec())
     }
 
+    /// The content that the first edit has read.
+    pub(in crate::kinds) fn content_on_disk(&self) -> Option<Vec<u8>> {
+        let slot = self.draft.lock().unwrap_or_else(PoisonError::into_inner);
+        Some(slot.as_ref()?.0.on_disk.as_ref()?.bytes.clone())
+    }
+
     /// The path and the content that [`EditGroup::write`] would write.
     pub(crate) fn changed_file(&self) -> Option<(PathBuf, Vec<u8>)> {
         let slot = self.draft.lock().unwrap_or_else(PoisonError::into_inner);

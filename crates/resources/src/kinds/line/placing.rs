@@ -187,7 +187,8 @@ impl<'a> Placing<'a> {
             let lines = lines::of(body);
             let below =
                 (0..lines.len()).filter(|row| digest(line_end::without(lines[*row])) == next);
-            return Some(below.min_by_key(|row| row.abs_diff(at)).unwrap_or(at));
+            let place = below.min_by_key(|row| row.abs_diff(at)).unwrap_or(at);
+            return Some(self.start_of_later_line(body).map_or(place, |later| later.min(place)));
         }
 
         let appends = self.cx.edits.as_ref().map(|group| &group.appends);

@@ -172,7 +172,7 @@ fn undo_line(job: &Job) -> Result<Effect, String> {
     let entry = &job.entry;
     edit::undo(job, |old| {
         if !matches!(entry.before()?, Before::There) {
-            note_place(job, split_mark(old).1);
+            note_place(job, old);
             return revert(entry, old);
         }
         let is_ours = |line: &&[u8]| entry.claim.aspect == Part::Line(digest(line.trim_ascii()));
@@ -187,7 +187,9 @@ fn note_place(job: &Job, text: &[u8]) {
     if entry.deploy.is_none() || job.is_rollback() || !job.cx.apply || !is_addition(entry) {
         return;
     }
-    let lines = lines::of(text);
+    // The lines return from the top down, so the earlier undos of a group must not shift this one.
+    let on_disk = job.cx.edits.as_ref().and_then(|group| group.content_on_disk());
+    let lines = lines::of(split_mark(on_disk.as_deref().unwrap_or(text)).1);
     let found = entry.written.iter().rev().find_map(|token| spans::find(&lines, token)?.pop());
     if let Some(place) = found
         && let Some(next) = lines.get(place.end)
