@@ -111,6 +111,9 @@ impl Change {
                     declared_by: None,
                     inherited: false,
                     adopted: false,
+                    in_rollback: false,
+                    may_lock_out: false,
+                    sharers: Vec::new(),
                     owner: old.of(vertex, &claim.aspect).into(),
                     claim,
                 };
