@@ -385,7 +385,7 @@ const PASSWORD: &str = "output: [{name: pw, value: sesame, private: true}]";
 #[test]
 fn forgotten_private_value_keeps_its_file_private() {
     for (forget, content, mode) in
-        [("forget: ['setting[password]']", "password = sesame\n", 0o100_600), ("", "", 0o100_644)]
+        [("forget: ['setting[password]']", "password=sesame\n", 0o100_600), ("", "", 0o100_644)]
     {
         let site = with(&[("a.ini", "")]);
         set_mode(&site, "a.ini", 0o644);

@@ -345,7 +345,7 @@ fn complaint_about_a_secret_is_in_a_private_file() {
         site.write("check", "if test -e $1; then echo complaint; else echo missing; fi; exit 1");
         let resources = format!(
             "resources: {{password: [{{name: p}}], file: [{{name: DIR/o/f, validate: \
-             'sh DIR/check {argument}', \
+             'sh DIR/check {argument}', content: none, \
              recv: {{content: {{kind: password, name: p, key: password}}}}}}]}}"
         );
         let log = crate::undo::once(&site, &resources, 5);
