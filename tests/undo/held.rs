@@ -68,10 +68,10 @@ fn empty_file_of_the_package_undoes_nothing() {
 }
 
 #[test]
-fn new_output_holds_the_old_file() {
+fn new_output_holds_the_old_setting() {
     let site = with(&[]);
     let resources = "output: [{name: v, cmd: cat DIR/value, private: false}], \
-                     file: [{name: 'DIR/o/{{ outputs.v }}', content: x}]";
+                     setting: [{name: s, file: DIR/o/f.ini, key: '{{ outputs.v }}', value: x}]";
     put(&site, "value", "one");
     apply(&site, resources);
     assert!(!apply(&site, resources).contains("held"));
@@ -80,7 +80,7 @@ fn new_output_holds_the_old_file() {
         &apply_and_hold(&site, resources),
         "undo held, because a fact, an export or an output has changed",
     );
-    assert_eq!(names(&site), ["one", "two"]);
+    assert_eq!(site.read("o/f.ini").unwrap(), "one = x\ntwo = x\n");
 }
 
 #[test]

@@ -77,6 +77,26 @@ fn file_with_once_outlasts_its_resource() {
 }
 
 #[test]
+fn apply_asks_before_an_old_key_loses_its_options() {
+    let key = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8g";
+    let site = with(&[("keys", &format!("{key}\n"))]);
+    let user = nix::unistd::User::from_uid(nix::unistd::geteuid()).unwrap().unwrap().name;
+    let declare = |more: &str| {
+        let fields = format!("name: k, user: {user}, file: DIR/o/keys, content: {key}{more}");
+        edit(&site, &removing(&format!("'ssh:authorized_key': [{{{fields}}}]")));
+    };
+    declare(", options: [restrict]");
+    apply_command(&site, &[]).exits(0);
+
+    declare("");
+    let refused = apply_command(&site, &[]).exits(1).says("the key works without options again");
+    assert!(site.read("o/keys").unwrap().starts_with("restrict "));
+
+    apply_command(&site, &["--confirm", &code(&refused)]).exits(0);
+    assert!(site.read("o/keys").unwrap().starts_with(key));
+}
+
+#[test]
 #[ignore = "needs root"]
 fn absent_last_key_is_held_until_its_code_is_given() {
     if !root_has_no_key() {

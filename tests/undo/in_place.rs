@@ -145,17 +145,16 @@ fn failed_undo_is_retried_but_not_an_undocmd() {
     let site = with(&[("f", "")]);
     let exec =
         "exec: [{name: a, cmd: 'true', undocmd: 'echo x >>DIR/tries; false', undoshell: /bin/sh}]";
-    apply(
-        &site,
-        &format!("{}, {exec}", lines(&["a=ours, validate: 'test ! -e DIR/broken -a -e %s'"])),
-    );
+    apply(&site, &format!("{}, {exec}", lines(&["a=ours"])));
 
-    put(&site, "broken", "");
+    // A file of this size cannot be edited.
+    let file = std::fs::File::options().write(true).open(site.path("o/f")).unwrap();
+    file.set_len(17 << 20).unwrap();
     let agent = start(&site, &removing(""));
     site.ask(&["undo", "--apply"]).exits(0);
     agent.until(|status| status.converged && status.errors().len() == 2);
 
-    std::fs::remove_file(site.path("broken")).unwrap();
+    file.set_len("ours\n".len() as u64).unwrap();
     wait_for("the retry", || content(&site).is_empty().then_some(()));
     edit(&site, &removing("noop: [{name: later}]"));
     agent.until(|status| {

@@ -93,6 +93,27 @@ impl Agent {
             let harms = vec![Risk::Exposes];
             forecasts.push(UndoForecast { resource, harms, details, ..Default::default() });
         }
+        if self.is_new_site() {
+            forecasts.extend(self.returns_by_edits());
+        }
+        forecasts
+    }
+
+    /// The resources whose own fields bring back a state from before quorate.
+    fn returns_by_edits(&self) -> Vec<UndoForecast> {
+        let mut forecasts = Vec::new();
+        for Vertex { id, fields, .. } in self.base_graph().vertices.values().map(Arc::as_ref) {
+            if let Some(undo) = ledger::of(id.kind())
+                && let Some(what) = undo.returning_by_edit(fields, &self.executor.safeguards.ledger)
+            {
+                let resource = id.to_string();
+                forecasts.push(UndoForecast {
+                    resource,
+                    returns: vec![what],
+                    ..Default::default()
+                });
+            }
+        }
         forecasts
     }
 

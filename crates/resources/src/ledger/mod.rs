@@ -157,9 +157,15 @@ pub trait Undo: Debug + Sync {
         None
     }
 
-    /// The state from before quorate that a resource brings back by itself, if its fields change
-    /// from `old` to `new`. Without the entry of the host, this says what may come back.
-    fn returning_by_edit(&self, _old: &Fields, _new: &Fields, _: Option<&Entry>) -> Option<String> {
+    /// Whether a resource may bring back a state from before quorate by itself, if its fields
+    /// change from `old` to `new`.
+    fn may_return_by_edit(&self, _old: &Fields, _new: &Fields) -> bool {
+        false
+    }
+
+    /// The state from before quorate that the next run of a resource with these fields brings back
+    /// on this host. This blocks.
+    fn returning_by_edit(&self, _fields: &Fields, _ledger: &Ledger) -> Option<String> {
         None
     }
 

@@ -172,16 +172,9 @@ impl DryRun {
         for new in changed {
             let old = self.running.vertices.get(&new.id);
             let Some((old, undo)) = old.zip(ledger::of(new.id.kind())) else { continue };
-            if undo.returning_by_edit(&old.fields, &new.fields, None).is_none() {
-                continue;
-            }
-
-            let claims = undo.claims(&new.id, &new.fields);
-            let returning = self.ledger.with(|entries| {
-                let mut own = entries.values().filter(|entry| claims.contains(&entry.claim));
-                own.find_map(|entry| undo.returning_by_edit(&old.fields, &new.fields, Some(entry)))
-            });
-            if let Some(what) = returning {
+            if undo.may_return_by_edit(&old.fields, &new.fields)
+                && let Some(what) = undo.returning_by_edit(&new.fields, &self.ledger)
+            {
                 all.of(new.id.to_string()).returns.push(what);
             }
         }

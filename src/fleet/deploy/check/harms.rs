@@ -203,7 +203,7 @@ impl Checked {
                     && undo.may_restore(&spec.id, fields, Passage::Returns).is_some()
             });
             if (is_site && replaces_access)
-                || undo.is_some_and(|it| it.returning_by_edit(fields, &spec.fields, None).is_some())
+                || undo.is_some_and(|undo| undo.may_return_by_edit(fields, &spec.fields))
             {
                 self.ask_without_undos(host);
             }

@@ -17,7 +17,8 @@ use crate::kind::{Context, Name};
 use crate::kinds::account::access::{Loss, closes_last_way, content_after};
 use crate::kinds::{edit, lines};
 use crate::ledger::{
-    self, Claim, Effect, Entry, Fate, Hold, Job, PUT_BACK, Part, Passage, Profile, REMOVE, Undo,
+    self, Claim, Effect, Entry, Fate, Hold, Job, Ledger, PUT_BACK, Part, Passage, Profile, REMOVE,
+    Undo,
 };
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
@@ -47,6 +48,10 @@ fn has_key_at(place: &KeyEntry, user: &User, losses: &[Loss<'_>]) -> bool {
         let mut lines = text.lines().filter_map(KeyLine::parse);
         lines.any(|line| !has_fixed_command(&line) && !is_lost(line.key))
     })
+}
+
+fn is_unrestricted(line: &str) -> bool {
+    KeyLine::parse(line).is_some_and(|line| line.options.is_empty())
 }
 
 fn has_fixed_command(line: &KeyLine<'_>) -> bool {
@@ -234,25 +239,26 @@ impl Undo for Keys {
         options(&present).is_some_and(|now| !now.is_empty() && Some(now) != options(&wanted))
     }
 
-    fn returning_by_edit(
-        &self,
-        old: &Fields,
-        new: &Fields,
-        entry: Option<&Entry>,
-    ) -> Option<String> {
-        let is_unrestricted =
-            |line: &str| KeyLine::parse(line).is_some_and(|it| it.options.is_empty());
-        let (old_key, old_line) = read_line(&mut Reader::new(old))?;
-        let (new_key, new_line) = read_line(&mut Reader::new(new))?;
-        if old_key != new_key || ledger::removes(new) {
+    fn may_return_by_edit(&self, old: &Fields, new: &Fields) -> bool {
+        let (Some((old_key, old_line)), Some((new_key, new_line))) = (entry_of(old), entry_of(new))
+        else {
+            return false;
+        };
+        let loses_options = !is_unrestricted(&old_line) && is_unrestricted(&new_line);
+        old_key.fingerprint == new_key.fingerprint && !ledger::removes(new) && loses_options
+    }
+
+    fn returning_by_edit(&self, fields: &Fields, ledger: &Ledger) -> Option<String> {
+        let (key, wanted) = entry_of(fields)?;
+        if ledger::removes(fields) || !is_unrestricted(&wanted) {
             return None;
         }
+        let entry = ledger.open(&claim(&key.user, key.file.as_deref(), &key.fingerprint))?;
+        let original = entry.before::<Before>().ok()?.line?;
+        let user = look_up(&key.user).ok()??;
+        let present = line_of(&key, &user, Some(&wanted), None)?;
 
-        let was_unrestricted = match entry {
-            Some(entry) => is_unrestricted(&entry.before::<Before>().ok()?.line?),
-            None => true,
-        };
-        let returns = was_unrestricted && !is_unrestricted(&old_line) && is_unrestricted(&new_line);
+        let returns = is_unrestricted(&original) && !is_unrestricted(&present);
         returns.then(|| "the key works without options again".to_owned())
     }
 
