@@ -14,6 +14,7 @@ pub(crate) mod facts;
 pub(crate) mod gathered;
 pub mod graph_file;
 pub(crate) mod jobs;
+mod list_watch;
 mod live;
 mod locks;
 mod log_buffer;

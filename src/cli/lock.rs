@@ -16,7 +16,8 @@ Examples:
   quorate lock release web2  let web2 restart although too few hosts are up
 
 The hosts of a service with a health check restart it one at a time, and so do hosts with the same \
-`lock`. A healthy host takes its turn only while `min_up` other hosts are healthy. A change that \
+`lock`. A healthy host takes its turn only while `min_up` other hosts are healthy, its lists keep \
+another healthy entry, and its drain succeeds. A change that \
 has failed stays stopped for all other hosts, even if you remove the failed host, until that host \
 is healthy with the change.";
 
@@ -27,7 +28,7 @@ Examples:
 A lock is listed only while a host holds it or waits for it. In the JSON output, each entry of \
 `locks` has the keys `lock`, `holder`, `waiting`, `reason` and `why`. The list `waiting` starts \
 with the host that is next. `reason` is `turn` while the holder takes its turn, `stopped` if a \
-change has failed, and `min-up` if too few hosts are up. `why` explains why the holder keeps the \
+change has failed, and `min-up` if another test holds a host back. `why` explains why the holder keeps the \
 lock or, if there is no holder, why the next host waits.";
 
 const RELEASE_HELP: &str = "\
@@ -35,8 +36,8 @@ Examples:
   quorate status --on web2   first see why web2 keeps its lock, or why it waits
   quorate lock release web2
 
-If HOST is waiting, because too few hosts are up or because its change has failed elsewhere, this \
-command lets it take one turn anyway. That can interrupt the service, or end its quorum.
+If HOST is waiting, because too few hosts are up, its drain fails, or its change has failed \
+elsewhere, this command lets it take one turn anyway. That can interrupt the service, or end its quorum.
 
 Otherwise, the command takes the lock away from HOST, and lets the other hosts try the changes \
 that have failed there, as far as `min_up` allows. HOST may have been removed. If a deploy has \

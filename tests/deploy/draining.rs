@@ -169,24 +169,71 @@ fn drain_ignores_rules_that_do_not_select_its_export() {
 
 #[test]
 #[ignore = "needs etcd"]
-fn restart_goes_ahead_at_the_time_limit() {
+fn restart_is_blocked_at_the_time_limit_and_goes_on_later() {
     let cluster = farm(&SITE.replace("10m", "2s"));
     put(&cluster, "h1", "hook", HANG);
     put(&cluster, "h2", "conf", "drift");
-    cluster.gets("h2", "restarts", "h2;h3;\n");
+    explains(&cluster, "h2", WaitCause::Lock, "its drain has failed: no answer from h1");
+    cluster.agent("h2").until(|status| status.exports == 1);
+    assert_eq!(cluster.file("h2", "restarts").unwrap(), "");
+
     put(&cluster, "h1", "hook", "");
-    h2_shows(&cluster, "events", "could not drain value[backend] for exec[restart]: no answer");
+    cluster.gets("h2", "restarts", "h3;\n");
 }
 
 #[test]
 #[ignore = "needs etcd"]
-fn guard_keeps_the_list_and_a_drain_says_so() {
-    let cluster = farm(&SITE.replace("rule: pool,", "rule: pool, expect: {min: 2},"));
-    on(&cluster, "h2", &["pause", "1h", "--drain"]).exits(1).says("kept by `expect` on h1");
-    break_service(&cluster, "h3");
-    cluster.agent("h1").until(|status| status.messages.concat().contains("h2 and h3"));
+fn drain_passes_the_guard_while_another_entry_is_left() {
+    let site = SITE.replace("name: restart,", "name: restart, min_up: 0,");
+    let cluster = farm(&site.replace("rule: pool,", "rule: pool, expect: {min: 2},"));
+    on(&cluster, "h2", &["pause", "1h", "--drain"]).exits(0);
+    assert_eq!(cluster.file("h1", "loaded").unwrap(), "h3;");
     on(&cluster, "h3", &["pause", "1h", "--drain"]).exits(1).says("kept by `expect` on h1");
-    loads(&cluster, "h2;h3;");
+    loads(&cluster, "h3;");
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn paused_balancer_blocks_a_release_until_it_is_resumed() {
+    let cluster = farm(SITE);
+    on(&cluster, "h1", &["pause", "1h"]).exits(0);
+    cluster.write("site.yaml", &SITE.replace("content: one", "content: two"));
+    let steps = ["--on", "h2,h3", "--steps", "1,all", "--wait", "10m"];
+    cluster
+        .deploy(&steps)
+        .exits(6)
+        .says("`quorate resume --on h1`")
+        .says("nothing was rolled back");
+    assert_eq!(cluster.file("h2", "restarts").unwrap(), "");
+
+    on(&cluster, "h1", &["resume"]).exits(0);
+    cluster.gets("h2", "restarts", "h3;\n");
+    cluster.deploy(&steps).exits(0);
+    cluster.gets("h3", "restarts", "h2;\n");
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn undo_on_one_host_waits_for_the_other_but_not_if_both_lose_the_service() {
+    let undo = "name: restart, undocmd: 'rm OUT/{{ me.host }}/ok',";
+    let site = SITE.replace("name: restart,", undo);
+    let cluster = farm(&site);
+    cluster.write("site.yaml", &site.replace("content: one", "content: two"));
+    cluster.deploy(&[]).exits(0);
+    break_service(&cluster, "h3");
+    loads(&cluster, "h2;");
+
+    cluster.write(
+        "site.yaml",
+        &site.replace("content: one", "content: two").replace("[h2, h3]", "[h3]"),
+    );
+    cluster.deploy(&["--on", "h2", "--confirm", "all"]).exits(6).says("because h3 is down");
+    assert!(cluster.path("h2", "ok").exists());
+    assert_eq!(cluster.file("h1", "loaded").unwrap(), "h2;");
+
+    cluster.write("site.yaml", "language: 3\ngraph: g\nresources: {noop: [{name: rest}]}\n");
+    cluster.deploy(&["--confirm", "all"]).exits(0);
+    assert!(!cluster.path("h2", "ok").exists());
 }
 
 #[test]
@@ -251,7 +298,7 @@ fn last_backend_waits_until_an_operator_lets_it_restart() {
     cluster.write("site.yaml", &site.replace("content: one", "content: two"));
     cluster.deploy(&["--wait", "0"]);
     let reason = explains(&cluster, "h2", WaitCause::Lock, "h3 is down, and `min_up` is 1");
-    assert!(reason.to_string().contains("quorate lock release h2"), "{reason}");
+    assert!(reason.to_string().contains("quorate host remove h3"), "{reason}");
     assert_eq!(cluster.file("h2", "conf").unwrap(), "one");
 
     on(&cluster, "h1", &["lock", "release", "h2"]).exits(0);
@@ -269,7 +316,7 @@ fn renamed_export_stays_until_its_service_restarts() {
     let renamed = site.replace("name: backend", "name: moved").replace("any: ''", "any: ':81'");
     cluster.write("site.yaml", &renamed.replace("content: one", "content: two"));
     cluster.deploy(&["--wait", "0"]);
-    h2_shows(&cluster, "status", "because h3 is down");
+    h2_shows(&cluster, "status", "because h3 is paused");
     loads(&cluster, "h2;");
 
     on(&cluster, "h3", &["resume"]).exits(0);
@@ -350,9 +397,8 @@ fn mistakes_around_while_are_named() {
 #[ignore = "needs etcd"]
 fn edited_probe_withdraws_its_export_before_its_timeout() {
     let cluster = farm(SITE);
-    put(&cluster, "h2", "ready", "");
     cluster.write("site.yaml", &SITE.replace("/ok',", "/ready', timeout: 86400,"));
-    cluster.deploy(&["--wait", "0"]);
+    cluster.deploy(&["--on", "h3", "--wait", "0"]);
     loads(&cluster, "h2;");
 }
 

@@ -27,6 +27,7 @@ mod moving;
 mod new_hosts;
 mod old_hosts;
 mod order;
+mod outcome;
 mod planning;
 mod private;
 mod probing;

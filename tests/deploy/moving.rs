@@ -44,6 +44,23 @@ fn moved_export_of_an_offline_host_is_withdrawn() {
 
 #[test]
 #[ignore = "needs etcd"]
+fn moved_export_is_withdrawn_after_the_command_has_ended() {
+    let mut cluster = without_database();
+    let state = cluster.host("h3").state().display().to_string();
+    support::quorate(&["pause", "1h", "--prefix", &state]).exits(0);
+    database_on(&cluster, "h3");
+    cluster.deploy(&[]).exits(6).says("stays published until h3 has published it");
+    support::quorate(&["resume", "--prefix", &state]).exits(0);
+    cluster.gets("h1", "settings", "h3");
+
+    cluster.ask(&["rollback", "--confirm", "all"]).exits(0);
+    assert_ne!(cluster.file("h1", "settings").unwrap(), "h2");
+    cluster.start(&["h2"]);
+    cluster.gets("h1", "settings", "h2");
+}
+
+#[test]
+#[ignore = "needs etcd"]
 fn typo_deletes_no_export_of_an_offline_host() {
     let cluster = without_database();
     database_on(&cluster, "h33");

@@ -124,16 +124,14 @@ fn single_address_moves_in_steps_in_any_order() {
 
 #[test]
 #[ignore = "needs etcd"]
-fn plan_warns_of_a_guard_or_a_lock_that_defeats_turns() {
+fn plan_warns_of_a_lock_that_defeats_turns() {
     let cluster = Cluster::new();
     let plan = |from: &str, to: &str| {
         cluster.write("site.yaml", &site("h2, h3", "one").replace(from, to));
         cluster.deploy(&["--dry-run"]).exits(0)
     };
-    plan("min: 1", "min: 2").says("the `min` of rule `pool` lets none of its 2 exports leave");
-    plan("min: 1", "max_drop: 30%").says("the `max_drop` of rule `pool` lets none");
     plan("lock: shop", "lock: 'shop-{{ me.host }}'").says("another `lock` on each of its 2 hosts");
 
-    let said = plan("min: 1", "min: 1, max_drop: 50%").all();
+    let said = plan("min: 1", "min: 2").all();
     assert!(!said.contains("warning"), "{said}");
 }

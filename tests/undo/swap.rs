@@ -48,7 +48,7 @@ fn rejected_line_blocks_no_other_change_or_repair() {
     let site = site("");
     apply(&site, &lines(&["a=size 1", "b=user bob", "c=port 1", "d=safe"]));
     let _agent = start(&site, &removing(&lines(&["a=size 2", "c=port typo", "d=safe"])));
-    assert_eq!(content(&site), "port 1\nsafe\nsize 2\n");
+    assert_eq!(content(&site), "size 2\nport 1\nsafe\n");
 
     put(&site, "o/f", "port 1\nsize 2\n");
     wait_for("the repair", || (content(&site) == "port 1\nsize 2\nsafe\n").then_some(()));
@@ -90,11 +90,11 @@ fn original_comes_back_after_two_rewritten_values() {
 #[test]
 fn held_line_is_swapped_after_its_confirmation() {
     let site = site("");
-    apply(&site, &lines(&["a=size 1"]));
-    let new = removing(&lines(&["a=size 2"]));
-    site.write("other.yaml", &format!("language: 2\ngraph: other\n{new}\n"));
-    let agent = site.agent(&["yaml", "DIR/other.yaml"]);
-    agent.until(|status| status.converged && status.held_undos == Some(1));
+    let files = Vec::from_iter((0..10).map(|n| format!("{{name: DIR/o/{n}, content: x}}")));
+    apply(&site, &format!("{}, file: [{}]", lines(&["a=size 1"]), files.join(", ")));
+    // Together with the files, these are too many undos.
+    let agent = start(&site, &removing(&lines(&["b=size 2"])));
+    agent.until(|status| status.converged && status.held_undos == Some(11));
     assert_eq!(content(&site), "size 1\n");
 
     site.ask(&["undo", "--apply"]).exits(0);

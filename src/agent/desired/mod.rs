@@ -177,6 +177,10 @@ impl Desired {
         if exports.digest != self.inputs.exports.digest {
             self.retry_rejected();
         }
+        let draining = exports.requests.iter().flat_map(|(_, request)| request.withdrawn());
+        if self.active.planner.set_draining(draining.collect()) {
+            self.plan_again();
+        }
         self.inputs.exports = exports;
         self.look_at_exports();
     }

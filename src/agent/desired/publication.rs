@@ -33,6 +33,8 @@ pub(super) struct Publication {
     offers: BTreeMap<Address, Offer>,
     /// These exports as the records of their services have them.
     backends: Backends,
+    /// The same as the site has last declared them.
+    declared: BTreeMap<Address, WantedExport>,
 }
 
 impl Publication {
@@ -76,6 +78,26 @@ impl Publication {
                 }
             }
             versions.push(export);
+        }
+        versions
+    }
+
+    /// The exports of the services that the site has taken away, and that wait for their turn to
+    /// stop. `present` has the addresses of all declared exports.
+    fn versions_of_leaving(
+        &mut self,
+        present: &BTreeSet<Address>,
+        me: &HostName,
+    ) -> Vec<WantedExport> {
+        let has_backend = |address: &Address| {
+            self.backends.get(address).is_some_and(|backend| backend.declared_as == *address)
+        };
+        self.declared.retain(|address, _| present.contains(address) || has_backend(address));
+
+        let leaving = self.declared.iter().filter(|(address, _)| !present.contains(address));
+        let mut versions = Vec::new();
+        for export in Vec::from_iter(leaving.map(|(_, export)| export.clone())) {
+            versions.extend(self.versions_of(WantedExport { awaits: None, ..export }, me));
         }
         versions
     }
@@ -154,12 +176,20 @@ impl Desired {
         let publication = &mut self.publication;
         let mut exporters = backends::exporters(&source.program, me).into_iter();
         let mut offered = Vec::with_capacity(wanted.len());
+        let mut present = BTreeSet::new();
+        if !publication.declared.is_empty() {
+            present.extend(wanted.iter().map(|export| export.address(&me.host)));
+        }
+        let leaving = publication.versions_of_leaving(&present, &me.host);
         for export in wanted {
-            match exporters.next().and_then(backends::health_terms) {
-                Some(_) => offered.extend(publication.versions_of(export, &me.host)),
-                None => offered.push(export),
+            if exporters.next().and_then(backends::health_terms).is_some() {
+                publication.declared.insert(export.address(&me.host), export.clone());
+                offered.extend(publication.versions_of(export, &me.host));
+            } else {
+                offered.push(export);
             }
         }
+        offered.extend(leaving);
         let mut wanted = offered;
         let names = wanted.iter().map(|export| (&export.channel, &export.kind, &export.name));
         publication.count = names.collect::<BTreeSet<_>>().len();

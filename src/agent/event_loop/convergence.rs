@@ -9,6 +9,7 @@ use super::Agent;
 use super::acks::Acks;
 use crate::protocol::{EXIT_DONE, EXIT_PARTIAL};
 use quorate_base::ident::{counted, shown, shown_up_to};
+use quorate_base::secrets;
 use quorate_exchange::deploy::health::DeployMemory;
 use quorate_exchange::exchange::convergence::{
     ConvergenceRecord, DeployStatus, FAILED_MAX, NAMES_MAX, Problem, WHY_MAX,
@@ -18,7 +19,8 @@ use quorate_exchange::turns::TurnReport;
 use quorate_protocol::verdict::{
     HostProblem, HostVerdict, ProblemKind, Purpose, WaitCause, WaitReason,
 };
-use quorate_resources::engine::{Event, State};
+use quorate_resources::engine::{Event, State, VertexView};
+use quorate_resources::graph::Origin;
 
 /// A host reports what it waits for after this delay. Finding the reasons takes a look at all
 /// resources, which would be too slow after every event.
@@ -37,7 +39,7 @@ pub(super) struct Convergence {
     reasons: Vec<WaitReason>,
     /// When to update `reasons`.
     pub(super) waits_due: Option<Instant>,
-    /// The last [`TurnReport::needs`]. `None` if the host did not wait for its turn.
+    /// The last [`TurnReport::awaits`]. `None` if the host did not wait for its turn.
     awaited_hosts: Option<BTreeSet<String>>,
     pub(super) acks: Acks,
     /// See [`ConvergenceRecord::collects_from`].
@@ -45,6 +47,8 @@ pub(super) struct Convergence {
     /// See [`ConvergenceRecord::selects`].
     selected: Option<BTreeSet<String>>,
     deploy_memory: DeployMemory,
+    /// The running deploy, and since when the agent runs it.
+    deploy_start: (Option<u64>, Duration),
 }
 
 impl Agent {
@@ -99,10 +103,41 @@ impl Agent {
         // Without a reason to wait, the run is too short to be worth a write.
         record.is_installing = reasons.iter().any(|reason| reason.delays)
             && self.executor.engine.running().any(|vertex| vertex.resource.kind() == "pkg");
-        let status = DeployStatus { reasons, ..self.deploy_status() };
+        let verdict = self.brief_verdict();
+        let status = DeployStatus { reasons, ..self.deploy_status_of(&verdict) };
+        record.final_failures = self.final_failures(status.id);
+        for problem in &verdict.problems {
+            if problem.kind == ProblemKind::ExportRejected
+                || problem.kind == ProblemKind::Unpublished
+            {
+                record.unapplied_exports += problem.count;
+            }
+        }
+        record.lists = self.desired.planner().lists().to_vec();
         record.failed_drain.clone_from(&self.draining.drain.last_failure);
         record.has_worked = self.convergence.deploy_memory.observe(&status, record.converged);
         self.exchange.publish_convergence(record.with_deploy(status));
+    }
+
+    /// See [`ConvergenceRecord::final_failures`].
+    fn final_failures(&mut self, deploy: Option<u64>) -> Vec<String> {
+        if self.convergence.deploy_start.0 != deploy {
+            self.convergence.deploy_start = (deploy, self.executor.now().0);
+        }
+        let engine = &self.executor.engine;
+        // An export that is on its way may still cure a failure.
+        if engine.bad() == 0 || self.has_settled() || self.exchange_wait().is_some() {
+            return Vec::new();
+        }
+
+        let is_final = |view: &VertexView<'_>| {
+            let vertex = self.executor.running.graph.vertices.get(&view.id.resource);
+            view.retry.is_none()
+                && view.since.0 >= self.convergence.deploy_start.1
+                && vertex.is_some_and(|vertex| vertex.origin == Origin::Local)
+        };
+        let failed = engine.in_state(State::Failed).filter(is_final).take(FAILED_MAX);
+        failed.map(|view| shown(&secrets::hide(&view.id.resource.to_string()))).collect()
     }
 
     fn describe_for_view(&mut self, record: &mut ConvergenceRecord) {
@@ -151,7 +186,7 @@ impl Agent {
     /// A deploy may end as soon as a host says that it waits for others, so the reason must come in
     /// the same record.
     fn note_turn_wait(&mut self, turns: Option<&TurnReport>) {
-        let awaited = turns.filter(|report| report.is_waiting).map(|report| &report.needs);
+        let awaited = turns.filter(|report| report.is_waiting).map(|report| &report.awaits);
         if awaited != self.convergence.awaited_hosts.as_ref() {
             self.convergence.awaited_hosts = awaited.cloned();
             self.convergence.waits_due = Some(Instant::now());
@@ -179,7 +214,10 @@ impl Agent {
     /// Describes which deploy this host runs, and which resources failed. Failures are listed only
     /// once the host has converged. Until then, a failure may be temporary.
     pub(super) fn deploy_status(&self) -> DeployStatus {
-        let verdict = self.brief_verdict();
+        self.deploy_status_of(&self.brief_verdict())
+    }
+
+    fn deploy_status_of(&self, verdict: &HostVerdict) -> DeployStatus {
         let follows = self.deploys.is_some();
         let has_settled = self.has_settled();
 

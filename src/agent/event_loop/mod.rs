@@ -168,6 +168,7 @@ impl Agent {
                 Some(order) = self.orders.recv() => LoopEvent::Order(order),
                 signal = self.signals.next() => LoopEvent::Signal(signal),
                 Ok(()) = self.draining.drain.answers.changed() => LoopEvent::Collectors,
+                () = self.draining.lists.changed() => LoopEvent::Collectors,
                 () = until(due) => LoopEvent::Due,
             };
             let only_reads =

@@ -10,12 +10,14 @@ use super::Agent;
 use super::surroundings::AgentSurroundings;
 use crate::agent::desired::Run;
 use crate::agent::drain::Drain;
+use crate::agent::list_watch::ListWatch;
 use quorate_base::events::{Action, Cause, Event, Kind, journal};
 use quorate_base::ident::HostName;
 use quorate_base::state_file::{self, Survives};
 use quorate_exchange::gate::backends;
 use quorate_exchange::questions::{DrainQuery, DrainState};
 use quorate_host::services::{DrainReport, HostServices, ServiceEffect, Subject};
+use quorate_resources::engine::Engine;
 use quorate_resources::graph::Graph;
 use quorate_resources::kind::Refreshes;
 
@@ -55,6 +57,7 @@ pub(in crate::agent) fn recall_services(
 /// Connects the drains with the collecting hosts, and with the commands that follow them.
 pub(super) struct Draining {
     pub(super) drain: Drain,
+    pub(super) lists: ListWatch,
     /// When to give up the reboot that a job has announced.
     pub(super) reboot_expires: Option<Instant>,
     reboot: watch::Sender<Option<DrainState>>,
@@ -63,9 +66,10 @@ pub(super) struct Draining {
 }
 
 impl Draining {
-    pub(super) fn new(drain: Drain) -> Self {
+    pub(super) fn new(drain: Drain, lists: ListWatch) -> Self {
         Draining {
             drain,
+            lists,
             reboot_expires: None,
             reboot: watch::Sender::default(),
             maintenance: watch::Sender::default(),
@@ -91,14 +95,20 @@ impl Agent {
         // A new agent cannot tell whether the site has changed since the last one.
         let is_new_site =
             matches!(self.executor.causes.input, Cause::Deploy | Cause::Edit | Cause::Start);
-        self.executor.services.declare_graph(graph, &self.executor.engine, is_new_site);
+        self.with_services(|services, engine, around| {
+            services.declare_graph(graph, engine, is_new_site, around);
+        });
     }
 
     pub(super) async fn review_services(&mut self) {
         self.inform_services();
         loop {
-            let effects = self.next_service_effects();
-            if effects.is_empty() {
+            let now = self.executor.now().0;
+            let effects =
+                self.with_services(|services, engine, around| services.review(now, engine, around));
+            let exports = self.executor.services.watched_exports();
+            let has_new_lists = self.draining.lists.set_exports(exports);
+            if effects.is_empty() && !has_new_lists {
                 break;
             }
             for effect in effects {
@@ -117,17 +127,22 @@ impl Agent {
         self.apply_desired().await;
     }
 
-    fn next_service_effects(&mut self) -> Vec<ServiceEffect> {
+    /// Lends the services the rest of the agent.
+    fn with_services<T>(
+        &mut self,
+        work: impl FnOnce(&mut HostServices, &mut Engine, &AgentSurroundings<'_>) -> T,
+    ) -> T {
         let executor = &mut self.executor;
-        let now = executor.now().0;
         let around = AgentSurroundings {
             desired: &self.desired,
             deploys: self.deploys.as_ref(),
             locks: &self.locks,
             online_hosts: &self.online_hosts,
             health: executor.notes.health(),
+            undos: &self.undos,
+            lists: &self.draining.lists,
         };
-        executor.services.review(now, &mut executor.engine, &around)
+        work(&mut executor.services, &mut executor.engine, &around)
     }
 
     fn inform_services(&mut self) {

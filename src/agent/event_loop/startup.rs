@@ -22,6 +22,7 @@ use crate::agent::executor::{EventSources, Executor, RunSurroundings};
 use crate::agent::graph_file::GraphFile;
 use crate::agent::graph_file::handover::Handover;
 use crate::agent::graph_file::read::{self, Extras, ParsedFile};
+use crate::agent::list_watch::ListWatch;
 use crate::agent::live::{self, Live};
 use crate::agent::own_service::{self, OwnService, check, fallback};
 use crate::agent::pause::Pausing;
@@ -263,6 +264,9 @@ fn listen(
     let requests =
         SiteRequests { store: store.clone(), cluster: cluster.clone(), granted, convergence };
     site::keep_permissions(requests.clone(), is_voter.clone());
+    if cluster.is_some() {
+        exchange::moves::start(store.clone(), is_voter.clone());
+    }
     let socket = Socket::listen(state_dir, changed, (cluster, requests));
     let failed = |why| {
         Refusal::failed(format!(
@@ -432,7 +436,10 @@ impl RunningAgent {
             locks: super::locks::Locks::recall(&state_dir),
             saved_probes: Default::default(),
             own_service,
-            draining: Draining::new(Drain::start(store.clone(), host.clone())),
+            draining: Draining::new(
+                Drain::start(store.clone(), host.clone()),
+                ListWatch::new(store.leases_expire().then(|| store.clone())),
+            ),
             state_dir,
             instance: folder.identity().instance,
             cluster: membership.status(),

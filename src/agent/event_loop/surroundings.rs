@@ -4,9 +4,13 @@ use super::Agent;
 use super::locks::Locks;
 use crate::agent::deploys::DeployFollower;
 use crate::agent::desired::Desired;
+use crate::agent::list_watch::ListWatch;
 use crate::agent::online_hosts::OnlineHosts;
+use crate::agent::undo::Undos;
 use quorate_base::ident::{HostName, ResourceId};
+use quorate_exchange::deploy::consent::departure;
 use quorate_exchange::exchange::Address;
+use quorate_exchange::gate::lists::SharedList;
 use quorate_host::services::{CheckHealth, HostSurroundings};
 use quorate_resources::engine::Engine;
 use quorate_resources::kind::health::{Health, HealthBoard};
@@ -18,6 +22,8 @@ pub(super) struct AgentSurroundings<'a> {
     pub(super) locks: &'a Locks,
     pub(super) online_hosts: &'a OnlineHosts,
     pub(super) health: &'a HealthBoard,
+    pub(super) undos: &'a Undos,
+    pub(super) lists: &'a ListWatch,
 }
 
 impl Agent {
@@ -28,6 +34,8 @@ impl Agent {
             locks: &self.locks,
             online_hosts: &self.online_hosts,
             health: self.executor.notes.health(),
+            undos: &self.undos,
+            lists: &self.draining.lists,
         }
     }
 }
@@ -44,6 +52,23 @@ impl HostSurroundings for AgentSurroundings<'_> {
     fn is_cut_off(&self) -> bool {
         self.deploys.is_some_and(|deploys| deploys.is_cut_off)
             && self.deploy().unwrap_or(0) < self.locks.deploy
+    }
+
+    fn is_rollback(&self) -> bool {
+        self.deploys.is_some_and(|deploys| deploys.highest_id > self.deploy())
+    }
+
+    fn are_undos_planned(&self) -> bool {
+        self.is_graph_whole() && !self.undos.undoer.is_undecided()
+    }
+
+    fn is_service_kept_by_others(&self, lock: &str) -> bool {
+        let entry = departure(&self.desired.inputs().me.host, lock);
+        self.deploys.is_some_and(|deploys| deploys.withdrawn().contains(&entry))
+    }
+
+    fn lists_with(&self, export: &Address) -> Option<&[SharedList]> {
+        self.lists.lists_with(export)
     }
 
     fn health(&self, check: &ResourceId) -> CheckHealth {

@@ -38,6 +38,7 @@ pub(crate) mod forbidden;
 mod here;
 mod instance;
 mod leases;
+pub(crate) mod moves;
 pub(crate) mod private_key;
 mod publisher;
 pub(crate) mod saved_exports;

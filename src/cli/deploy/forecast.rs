@@ -49,7 +49,7 @@ pub(super) fn lines(checked: &Checked) -> String {
         }
     }
     let line = |(hosts, text)| format!("warning: on {hosts}: {text}\n");
-    checked.moves.iter().map(move_line).chain(grouped(rows).into_iter().map(line)).collect()
+    checked.offline_moves.iter().map(move_line).chain(grouped(rows).into_iter().map(line)).collect()
 }
 
 fn move_line(ExportMove { old, new }: &ExportMove) -> String {
@@ -65,7 +65,7 @@ fn move_line(ExportMove { old, new }: &ExportMove) -> String {
 /// Adds the same to the document of a plan.
 pub(super) fn add_to(document: &mut Json, checked: &Checked) {
     let mut moves = Vec::new();
-    for ExportMove { old, new } in &checked.moves {
+    for ExportMove { old, new } in &checked.offline_moves {
         let (from, to) = (old.from.as_str(), new.from.as_str());
         let export = old.id().to_string();
         moves.push(json!({"export": export, "channel": old.channel, "from": from, "to": to}));

@@ -88,11 +88,11 @@ Some keys of the JSON output:
 
 const EXIT_CODES: &str = "\
 Exit codes:
-  0    the selected online hosts have converged, or --wait is 0
+  0    the deploy is done on the selected online hosts, or --wait is 0
   1    nothing was deployed
   2    invalid command line
-  6    the deploy was stored, but a host had a problem: it failed, rejected the
-       deploy, went offline, is paused, holds an undo, or was not ready in time
+  6    the deploy was stored, but it has failed, is blocked until a person acts,
+       or had no verdict within --wait
   130  interrupted";
 
 /// The exit codes of the subcommands that only read from the store.
@@ -111,6 +111,7 @@ Examples:
 JSON output:
   v:      version of the format (currently 1)
   newest: the number (`id`) and details (`record`) of the newest deploy
+  verdict: `done`, `failed`, `blocked` or `unfinished`, for the newest deploy
   unfinished_deploy: present while a deploy has steps left, with the keys
           `deploy`, `step` (the current one) and `steps` (the total)
   unfinished_rollback: present while a rollback has steps left, with the keys

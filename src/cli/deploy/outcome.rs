@@ -95,8 +95,8 @@ fn cause(cause: StopCause) -> CommandError {
         StopCause::NoSteps(why) => failed(why),
         StopCause::StepsNeedWait => steps_need_wait(),
         StopCause::NoTurn(hosts) => failed(format!(
-            "the turn of {} has not come; nothing was rolled back, so repeat the command \
-             later",
+            "it is blocked on {}; nothing was rolled back, so repeat the command to continue once \
+             that has ended",
             names(&hosts)
         )),
         StopCause::WrongOrder { waiting, needed } => failed(format!(
@@ -105,8 +105,8 @@ fn cause(cause: StopCause) -> CommandError {
             names(&waiting)
         )),
         StopCause::StoppedChange { waiting, failed_on } => failed(format!(
-            "the turn of {} cannot come, because the same change has failed on {1}; nothing was \
-             rolled back, so deploy a fix, or run `quorate lock release {1}` to try it again",
+            "it is blocked on {}, because the same change has failed on {}; nothing was rolled \
+             back, so deploy a fix",
             names(&waiting),
             shown(&failed_on)
         )),

@@ -151,8 +151,13 @@ impl Plan {
         }
         let readers = secrets.new_readers();
         let mut advised = self.advised_flags(on.as_deref(), &checked);
-        if !readers.is_empty() {
-            advised += " --age-identity FILE";
+        if secrets.need_identity() {
+            let identity = self.age_identity.as_ref().map(|path| path.display().to_string());
+            advised +=
+                &format!(" --age-identity {}", show::word(identity.as_deref().unwrap_or("FILE")));
+        }
+        if !changed.is_empty() {
+            advised += &format!(" --accept-new-key {}", names(&changed).replace(' ', ""));
         }
         let form = (self.json, self.diff);
         let plan =

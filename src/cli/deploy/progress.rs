@@ -85,9 +85,6 @@ pub(super) fn print(progress: RolloutProgress, checked: &Checked, output: &Outpu
         RolloutProgress::WaitingForHosts { hosts, reason } => {
             tell(waiting_line(&hosts, reason.as_deref()));
         }
-        RolloutProgress::WaitingForPausedHost(host, pause) => {
-            tell(format_args!("waiting   for {host}, which is {pause}\n"));
-        }
         RolloutProgress::WaitingForCollectors { hosts, is_delayed_by_rule } => {
             let why = if is_delayed_by_rule { ", after the `wait` of a rule" } else { "" };
             tell(format_args!("waiting   for {} to apply the exports{why}\n", hosts.join(", ")));

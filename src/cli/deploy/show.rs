@@ -23,6 +23,7 @@ use quorate_cluster::time;
 use quorate_exchange::deploy::Step;
 use quorate_exchange::deploy::preview::{Difference, ResourceChange};
 use quorate_exchange::deploy::progress::{self, HostState, grouped};
+use quorate_exchange::deploy::verdict::{self, DeployVerdict};
 
 /// The width of the first column.
 const COLUMN: usize = 8;
@@ -103,8 +104,33 @@ pub(super) fn states_json(states: &BTreeMap<HostName, HostState>) -> Json {
     states.iter().map(one).collect()
 }
 
+/// The line that ends a deploy. The lines of the hosts say enough about one that is done, or open.
+pub(super) fn verdict_line(id: u64, verdict: DeployVerdict) -> String {
+    let text = match verdict {
+        DeployVerdict::Done | DeployVerdict::Unfinished => return String::new(),
+        DeployVerdict::Blocked => "blocked; once you have acted, the hosts go on by themselves",
+        DeployVerdict::Failed => "failed",
+    };
+    row(&format!("deploy {id}"), text)
+}
+
+/// The verdict on the newest deploy.
+fn newest_verdict(known: &Known, states: &BTreeMap<HostName, HostState>) -> Option<DeployVerdict> {
+    let (_, record) = known.deploys.newest()?;
+    let selected = states.iter().filter(|(host, _)| record.is_for(host));
+    let verdict = DeployVerdict::of(record, selected.map(|(_, state)| state), &known.hosts);
+    if verdict == DeployVerdict::Done && record.unfinished_step().is_some() {
+        return Some(DeployVerdict::Unfinished);
+    }
+    Some(verdict)
+}
+
 pub(super) fn status(known: &Known, json: bool) -> String {
-    let (states, newest) = (known.states(), known.deploys.newest());
+    let mut states = known.states();
+    let blocked = verdict::blocked_hosts(&states, &known.hosts);
+    verdict::mark_blocked(&mut states, &blocked, &known.hosts);
+    let verdict = newest_verdict(known, &states);
+    let newest = known.deploys.newest();
     let unfinished = known.deploys.unfinished_rollback(&known.hosts);
     let waiting = known.deploys.waiting_hosts(&known.hosts);
     let waiting = Vec::from_iter(waiting.into_iter().map(HostName::as_str));
@@ -119,7 +145,7 @@ pub(super) fn status(known: &Known, json: bool) -> String {
             entry["paused"] = json!(host.status().and_then(|status| status.paused.as_ref()));
             entry["drift"] = json!(host.status().map_or(0, |status| status.drift));
         }
-        let mut status = json!({"v": 1, "newest": newest, "hosts": hosts});
+        let mut status = json!({"v": 1, "newest": newest, "verdict": verdict, "hosts": hosts});
         if let Some(id) = unfinished {
             status["unfinished_rollback"] =
                 json!({"deploy": id, "hosts": waiting, "command": rollback_command(id)});
@@ -139,6 +165,9 @@ pub(super) fn status(known: &Known, json: bool) -> String {
         rows.push((host.to_string(), text));
     }
     let mut details = host_rows(rows) + &left_alone(known);
+    if let Some(((id, _), verdict)) = newest.zip(verdict) {
+        details += &verdict_line(id, verdict);
+    }
     if let Some((id, _)) = open_step {
         details += &format!(
             "deploy {id} is unfinished; if its command has stopped, repeat it, or run `{}`\n",

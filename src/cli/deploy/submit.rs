@@ -25,12 +25,14 @@ use crate::fleet::known::Known;
 use crate::stderr::tell;
 use quorate_base::ident::HostName;
 use quorate_base::task;
+use quorate_exchange::deploy::Deploys;
 use quorate_exchange::deploy::harm::Harms;
 use quorate_exchange::deploy::progress::HostState;
 use quorate_exchange::deploy::rollout::{
-    self, DeployRequest, DeployResult, RolloutError, RolloutGoal, RolloutMachine, RolloutOutcome,
-    StopCause,
+    self, DeployRequest, DeployResult, KnownHosts, RolloutError, RolloutGoal, RolloutMachine,
+    RolloutOutcome, StopCause,
 };
+use quorate_exchange::deploy::verdict::DeployVerdict;
 
 pub(super) async fn run(
     path: &Path,
@@ -116,6 +118,7 @@ pub(super) async fn run(
             let text = if output.json {
                 let mut document = document(&result, &deploy);
                 held.add_to(&mut document);
+                document["verdict"] = json!(DeployVerdict::Failed);
                 document["rolled_back"] = json!(rollback.ids);
                 undos.add_to(&mut document);
                 document["hosts_after_rollback"] = show::states_json(&rollback.states);
@@ -138,21 +141,28 @@ async fn answer(
     connected: &Connected,
 ) -> Completed {
     let step = &result.last_step;
-    let holds = step.states.values().any(HostState::holds_undos);
-    // A paused host causes no rollback, but the deploy has not reached it.
-    let waits = step.states.values().any(|state| matches!(state, HostState::Busy(_)));
-    let is_unfinished = (holds || waits) && !output.wait().is_zero();
-    let code = if is_unfinished || result.has_failed() { EXIT_HOSTS } else { 0 };
-
-    // The deploy is over, so a failure to learn about its rules is no error.
+    // The deploy is over, so a failure to learn more about it is no error.
+    let mut known = None;
     let mut rules = Vec::new();
     let mut held = Held::default();
     if !output.wait().is_zero() {
         held = Held::after(&step.states, connected).await;
-        rules = inquiry::unfulfilled_rules(connected).await.unwrap_or_default();
+        known = Known::read(&*connected.store).await.ok();
     }
+    let verdict = match &known {
+        Some(known) => {
+            rules = inquiry::unfulfilled_rules(known, connected).await.unwrap_or_default();
+            result.verdict(&known.deploys, &known.hosts)
+        }
+        None => result.verdict(&Deploys::default(), &KnownHosts::new()),
+    };
+    let is_good =
+        if output.wait().is_zero() { !result.has_failed() } else { verdict == DeployVerdict::Done };
+    let code = if is_good { 0 } else { EXIT_HOSTS };
+
     if output.json {
         let mut document = document(result, deploy);
+        document["verdict"] = json!(verdict);
         held.add_to(&mut document);
         if !rules.is_empty() {
             document["rules"] = host_texts(&rules);
@@ -164,8 +174,15 @@ async fn answer(
     rules.retain(|line| !step.errors.contains(line));
     text += &remote::lines(rules.iter().map(|(host, text)| (host, text.clone())));
     text += &held.text();
-    let mut judged = step.states.iter().filter(|(host, state)| !step.expected.excuses(host, state));
-    if judged.any(|(_, state)| matches!(state, HostState::Failed { .. })) {
+    if !output.wait().is_zero() {
+        text += &show::verdict_line(result.id, verdict);
+    }
+    // A host that has gone offline could not take a rollback.
+    let is_lost = |state: &HostState| *state == HostState::WentOffline;
+    let has_failure = |state: &HostState| matches!(state, HostState::Failed { .. });
+    let is_unreachable =
+        step.states.values().any(is_lost) && !step.states.values().any(has_failure);
+    if verdict == DeployVerdict::Failed && !is_unreachable {
         text += &advice::after_failure(result.id, connected).await;
     }
     text += &held.advice("this command");

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::time::{Instant, timeout};
 
 use super::check::{ANSWER_LIMIT, Change, Checked, Depth, HostAnswers, check};
-use super::moves::ExportMover;
+use super::moves;
 use super::source::Source;
 use super::watch::{OPTIONAL_REQUEST_LIMIT, RolloutWatch};
 use super::writer::{self, Upload, Writer};
@@ -16,6 +16,7 @@ use crate::fleet::known::{Known, read_deploys, silent};
 use crate::protocol::status::Status;
 use crate::stderr::tell;
 use quorate_exchange::deploy::consent::PreviewRecord;
+use quorate_exchange::deploy::preview::ExportMove;
 use quorate_exchange::deploy::rollout::{
     CheckPurpose, CheckRequest, DeployUpload, RolloutCluster, RolloutEffect, RolloutError,
     RolloutEvent, RolloutMachine, RolloutOutcome, RolloutPrediction, RolloutProgress,
@@ -54,7 +55,9 @@ pub(crate) struct RolloutDriver<'a> {
     pub(crate) checked: Checked,
     /// What the hosts have said about the undos of the deploy. Its later checks use that again.
     answers: Option<HostAnswers>,
-    mover: ExportMover,
+    /// The moves away from offline hosts whose withdrawal the command has not seen yet.
+    moves: Vec<ExportMove>,
+    has_stored: bool,
     writer: Option<Writer>,
     watch: Option<RolloutWatch>,
     due: Instant,
@@ -72,7 +75,8 @@ impl<'a> RolloutDriver<'a> {
             known,
             checked: Checked::default(),
             answers: None,
-            mover: ExportMover::default(),
+            moves: Vec::new(),
+            has_stored: false,
             writer: None,
             watch: None,
             due: start,
@@ -92,7 +96,10 @@ impl<'a> RolloutDriver<'a> {
             let mut answer = Ok(None);
             for effect in machine.step(self.start_time + self.start.elapsed(), event) {
                 if let RolloutEffect::Finish(result) = effect {
-                    self.mover.finish().await;
+                    self.await_moves().await;
+                    for one in self.moves.iter().filter(|_| self.has_stored) {
+                        tell(moves::pending(one));
+                    }
                     return *result;
                 }
                 answer = self.carry_out(effect, console).await;
@@ -117,7 +124,11 @@ impl<'a> RolloutDriver<'a> {
     ) -> Result<Option<RolloutEvent>, CommandError> {
         let Connected { store, by, .. } = self.connected;
         let answer = match effect {
-            RolloutEffect::ReadCluster => self.read_cluster().await?,
+            RolloutEffect::ReadCluster => {
+                // The collecting hosts are asked about the exports that this reads.
+                self.await_moves().await;
+                self.read_cluster().await?
+            }
             RolloutEffect::ReadDeploys(limit) => {
                 let deploys = timeout(limit, read_deploys(&**store)).await.map_err(failed)??;
                 RolloutEvent::Deploys(deploys)
@@ -211,10 +222,15 @@ impl<'a> RolloutDriver<'a> {
             }
             RolloutEffect::Finish(_) => return Ok(None),
         };
-        if matches!(answer, RolloutEvent::Stored) {
-            self.mover.start(store);
-        }
+        self.has_stored |= matches!(answer, RolloutEvent::Stored);
         Ok(Some(answer))
+    }
+
+    async fn await_moves(&mut self) {
+        if self.has_stored {
+            let open = std::mem::take(&mut self.moves);
+            self.moves = moves::await_withdrawals(&self.connected.store, open).await;
+        }
     }
 
     fn cluster(&self) -> RolloutEvent {
@@ -250,10 +266,10 @@ impl<'a> RolloutDriver<'a> {
         console.review(request.purpose, &self.checked)?;
         self.ask_about_undos(&request).await;
         if depth != Depth::OneStep {
-            self.mover.plan(&self.checked.moves);
+            self.moves.clone_from(&self.checked.offline_moves);
         }
         if request.new.is_none() {
-            self.mover.abandon();
+            self.moves.clear();
             // A failure to warn must not prevent a rollback.
             drop(secrets::warn_about_lacking_secrets(&self.known, &request.after, store).await);
         }
@@ -269,6 +285,7 @@ impl<'a> RolloutDriver<'a> {
             damaged: checked.damaged.clone(),
             most_undone: checked.most_undone,
             withdrawals: checked.withdrawals.clone(),
+            moves: checked.moves.clone(),
             harms: checked.harms.clone(),
         })))
     }

@@ -36,9 +36,9 @@ pub(super) async fn statuses(
 /// What each host says about the rules that lack their result, or a part of it. A deploy for some
 /// hosts can cause that on any other.
 pub(crate) async fn unfulfilled_rules(
+    known: &Known,
     connected: &Connected,
 ) -> Result<Vec<(HostName, String)>, CommandError> {
-    let known = Known::read(&*connected.store).await?;
     let mut troubled = BTreeMap::new();
     for (name, host) in &known.hosts {
         let report = host.status();
@@ -55,11 +55,13 @@ pub(crate) async fn unfulfilled_rules(
     let hosts = known.among(&Vec::from_iter(troubled.keys().cloned()));
     for (host, answer) in ask(connected, &hosts, &Query::Status, None, ANSWER_LIMIT).await? {
         if let Ok(status) = answer {
-            use ProblemKind::{ExpectationMissed, ExportRejected, TemplateFailed};
+            use ProblemKind::{ExpectationMissed, ExportRejected, TemplateFailed, Unpublished};
             for problem in Status::from_json(&status).verdict().problems {
                 let kind = problem.kind.known();
-                if matches!(kind, Some(ExpectationMissed | ExportRejected | TemplateFailed))
-                    && !problem.text.is_empty()
+                if matches!(
+                    kind,
+                    Some(ExpectationMissed | ExportRejected | TemplateFailed | Unpublished)
+                ) && !problem.text.is_empty()
                 {
                     found.push((host.clone(), problem.text));
                 }

@@ -172,6 +172,19 @@ impl Secrets {
         Err(failed(format!("somebody else is deploying secrets{NOTHING_DEPLOYED}; try again")))
     }
 
+    /// Whether sealing must decrypt a secret.
+    pub(crate) fn need_identity(&self) -> bool {
+        self.wanted.iter().any(|wanted| !self.copy_earlier(wanted, &mut Sealed::default()))
+    }
+
+    /// Adds a secret as an earlier deploy has sealed it. Returns false if none has.
+    fn copy_earlier(&self, wanted: &Wanted, sealed: &mut Sealed) -> bool {
+        let is_map = self.maps.contains(&wanted.secret.path);
+        let is_usable = |from: &&Sealed| !is_map || from.outline(&wanted.secret).is_some();
+        let mut earlier = [&self.earlier, &self.undone].into_iter().filter(is_usable);
+        earlier.any(|from| sealed.copy(from, wanted))
+    }
+
     /// Returns the directory with the sealed secrets. Decrypts only the age files that have changed
     /// or have a new reader. `accepted` are the hosts whose key may have changed.
     pub(crate) async fn seal(
@@ -194,9 +207,7 @@ impl Secrets {
         for wanted in &self.wanted {
             let secret = &wanted.secret;
             let is_map = self.maps.contains(&secret.path);
-            let is_usable = |from: &&Sealed| !is_map || from.outline(secret).is_some();
-            let mut earlier = [&self.earlier, &self.undone].into_iter().filter(is_usable);
-            if earlier.any(|from| sealed.copy(from, wanted)) {
+            if self.copy_earlier(wanted, &mut sealed) {
                 continue;
             }
 

@@ -33,8 +33,15 @@ type Fingerprints = BTreeMap<String, BTreeSet<String>>;
 
 /// For each export or whole topic of a host: true if a change withdraws it, and false if it brings
 /// it back. The keys are `HOST/CHANNEL/KIND/NAME` and `HOST/CHANNEL/KIND`, and the
-/// [confirmed drops](crate::exchange::collector::deselection::confirmed_drop) of these.
+/// [confirmed drops](crate::exchange::collector::deselection::confirmed_drop) of these. A
+/// [`departure`] is a key too.
 pub type Withdrawals = BTreeMap<String, bool>;
+
+/// Among the withdrawals of a change, this entry says that `host` loses the service with this lock,
+/// while another host keeps or gets it.
+pub fn departure(host: &HostName, lock: &str) -> String {
+    format!("{host} leaves {lock}")
+}
 
 /// Takes the confirmed drops out of a change that asks nobody, so that the guards still hold.
 pub fn remove_confirmed_drops(withdrawals: &mut Withdrawals) {

@@ -35,6 +35,10 @@ pub struct DeployHealth {
     /// The hosts among `broken` on which the deploy has worked later.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     mended: BTreeSet<String>,
+    /// The hosts that had unapplied exports before the deploy, each with their number. Records
+    /// before generation 3 lack it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    unapplied_before: Option<BTreeMap<String, usize>>,
 }
 
 impl DeployHealth {
@@ -42,8 +46,13 @@ impl DeployHealth {
     pub fn before(deploys: &Deploys, hosts: &KnownHosts) -> Self {
         let deploys = deploys.with(findings(deploys, hosts, None));
         let mut health = DeployHealth::default();
+        let mut unapplied = BTreeMap::new();
         for (name, host) in hosts {
             let Some(status) = host.status() else { continue };
+            if host.unapplied_exports() > 0 && unapplied.len() < HOSTS_MAX {
+                unapplied.insert(name.to_string(), host.unapplied_exports());
+            }
+
             let is_failing =
                 status.failures > 0 || status.problem == Some(Problem::Resources.into());
             // A deploy that fails to repair a broken one is no better as a target.
@@ -54,7 +63,18 @@ impl DeployHealth {
                 health.failing_before.insert(name.to_string(), status.failed.clone());
             }
         }
+        health.unapplied_before = Some(unapplied);
         health
+    }
+
+    /// Whether a host has more unapplied exports than before the deploy.
+    pub(super) fn has_new_unapplied_exports(&self, name: &HostName, host: &KnownHost) -> bool {
+        let Some(all) = &self.unapplied_before else { return false };
+        match all.get(name.as_str()) {
+            Some(before) => host.unapplied_exports() > *before,
+            // A full list may have had no room for this host.
+            None => host.unapplied_exports() > 0 && all.len() < HOSTS_MAX,
+        }
     }
 
     pub fn is_empty(&self) -> bool {

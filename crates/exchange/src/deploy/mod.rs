@@ -24,6 +24,7 @@ mod site_files;
 #[cfg(test)]
 mod site_tests;
 mod steps;
+pub mod verdict;
 
 pub use self::choice::{Deploys, Next, Refused, RollbackRefused, Submission};
 pub use self::directory::{

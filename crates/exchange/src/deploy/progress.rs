@@ -79,6 +79,11 @@ impl KnownHost {
         self.record.as_ref()?.turns.as_ref()
     }
 
+    /// See [`ConvergenceRecord::unapplied_exports`].
+    pub fn unapplied_exports(&self) -> usize {
+        self.record.as_ref().map_or(0, |record| record.unapplied_exports)
+    }
+
     /// If the `wait` of a rule delays a change now: the longest such delay.
     pub fn rule_wait(&self) -> Option<Duration> {
         Some(Duration::from_secs(self.record.as_ref()?.rule_wait?).min(Wait::MAX))
@@ -104,7 +109,10 @@ pub enum HostState {
     /// h1 and h2 have finished, but h1 sees an export that h2 does not see yet. That export may
     /// still change a graph, so h2 is reported as busy. The text says what the host waits for.
     Busy(Option<String>),
-    /// The host runs its deploy, but some resources have failed.
+    /// The host cannot go on until a person acts, as the text says. Only [`super::verdict`] tells
+    /// this from [`HostState::Busy`].
+    Blocked(String),
+    /// The host runs its deploy, but some resources have failed. It may still be running others.
     Failed {
         /// The number of resources that failed or are blocked.
         count: usize,
@@ -160,10 +168,15 @@ impl HostState {
                 HostState::Rejected { why: why.clone(), keeps: deploy.id }
             }
             (_, Some(id)) => HostState::Kept(id),
-            _ if deploy.id != wanted || !record.converged => busy(),
+            _ if deploy.id != wanted => busy(),
             // The host wrote this report before the latest rollback, so it may still be running the
             // rolled-back deploy.
             _ if deploy.rolled_back < deploys.newest_rolled_back(host).filter(can_read) => busy(),
+            _ if !record.converged && record.final_failures.is_empty() => busy(),
+            _ if !record.converged => {
+                let names = record.final_failures.clone();
+                HostState::Failed { count: names.len(), names }
+            }
             _ if deploy.failures > 0 => {
                 HostState::Failed { count: deploy.failures, names: deploy.failed.clone() }
             }
@@ -189,7 +202,8 @@ impl HostState {
 
     /// Whether the host needs the attention of a person.
     pub fn is_bad(&self) -> bool {
-        self.has_failed() || matches!(self, HostState::Busy(_) | HostState::Kept(_))
+        self.has_failed()
+            || matches!(self, HostState::Busy(_) | HostState::Blocked(_) | HostState::Kept(_))
     }
 
     /// Whether the host has finished with its deploy, with or without success.
@@ -202,6 +216,7 @@ impl HostState {
         match self {
             HostState::Converged(..) => "converged",
             HostState::Busy(_) => "busy",
+            HostState::Blocked(_) => "blocked",
             HostState::Failed { .. } => "failed",
             HostState::Rejected { .. } => "rejected",
             HostState::Kept(_) => "kept",
@@ -232,6 +247,7 @@ impl HostState {
             HostState::Busy(Some(why)) => {
                 format!("not ready yet: {}", shown_up_to(why, REASON_MAX))
             }
+            HostState::Blocked(why) => format!("blocked: {}", shown_up_to(why, REASON_MAX)),
             HostState::Failed { count, names } => {
                 let names: Vec<String> = names.iter().take(3).map(|name| shown(name)).collect();
                 let named = match names.len() {
@@ -310,7 +326,9 @@ pub fn states(
     // A host that distrusts the store has finished only if it neither exports nor collects.
     let seen: Vec<(&HostName, &str)> = (hosts.iter())
         .filter(|(name, known)| states[*name].is_done() && !known.distrusts_store())
-        .filter_map(|(name, known)| Some((name, known.record.as_ref()?.digest()?)))
+        .filter_map(|(name, known)| Some((name, known.record.as_ref()?)))
+        .filter(|(_, record)| record.converged)
+        .filter_map(|(name, record)| Some((name, record.digest()?)))
         .collect();
     let needs_exports = exports.is_some() && hosts.values().any(KnownHost::lacks_digest);
     if needs_exports || seen.windows(2).any(|pair| pair[0].1 != pair[1].1) {

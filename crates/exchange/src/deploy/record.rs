@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::consent::PreviewRecord;
 use super::health::DeployHealth;
+use super::preview::ExportMove;
 use crate::generation::GENERATION;
 use quorate_base::store::PREFIX;
 
@@ -90,6 +91,9 @@ pub struct DeployRecord {
     /// Whether the deploy has broken a service. Records of older versions lack it.
     #[serde(default, skip_serializing_if = "DeployHealth::is_empty")]
     pub health: DeployHealth,
+    /// The exports that the deploy moves to another host. Records before generation 3 lack it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub moves: Vec<ExportMove>,
 }
 
 /// The deploy that each host had at one moment. The number 0 stands for no deploy.
@@ -191,6 +195,7 @@ impl DeployRecord {
             undocmds: None,
             troubled_collectors: BTreeSet::new(),
             health: DeployHealth::default(),
+            moves: Vec::new(),
         }
     }
 
@@ -318,6 +323,14 @@ mod tests {
     fn stored_record_of_generation_3_opens_whole() {
         let stored = include_bytes!("../../../../tests/compat/deploy-3.json");
         assert_eq!(DeployRecord::decode(stored).unwrap().encode(), stored.trim_ascii());
+    }
+
+    #[test]
+    fn stored_record_keeps_its_moves() {
+        let stored = include_bytes!("../../../../tests/compat/deploy-3-moves.json");
+        let record = DeployRecord::decode(stored).unwrap();
+        assert_eq!(record.moves[0].new.from.as_str(), "db2");
+        assert_eq!(record.encode(), stored.trim_ascii());
     }
 
     #[test]

@@ -211,6 +211,21 @@ impl Planner {
         self.collector.withdrawn = withdrawn;
     }
 
+    /// Tells the guards in the next steps which exports are drained. Returns whether a guard may
+    /// have to drop one.
+    pub fn set_draining(&mut self, exports: BTreeSet<Address>) -> bool {
+        let is_new = |export: &&Address| !self.collector.draining.contains(*export);
+        let mut new = exports.iter().filter(is_new);
+        let is_kept = new.any(|export| self.keep_cause(export) == Some(KeepCause::Guard));
+        self.collector.draining = exports;
+        is_kept
+    }
+
+    /// See [`Collector::lists`].
+    pub fn lists(&self) -> &[collector::CollectedList] {
+        &self.collector.lists
+    }
+
     /// Plans the graph that should run now. If the program has mistakes, the planner returns them
     /// and keeps its previous graph and collected resources.
     pub fn step(&mut self, now: Duration, input: Input<'_>) -> Result<Plan, Vec<Diagnostic>> {

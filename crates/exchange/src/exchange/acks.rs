@@ -192,6 +192,8 @@ impl Requests {
             && let Ok(request) = serde_json::from_slice::<Request>(&entry.value)
             && request.v == VERSION
             && request.collectors.contains(host.as_str())
+            // A guard drops these exports, so a host may name only its own.
+            && request.withdrawn().iter().all(|export| host_key(&export.from) == entry.key)
         {
             self.0.insert(entry.key.clone(), (entry.revision, Arc::new(request)));
         }

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::acks::Ack;
+use super::collector::CollectedList;
 use super::records::set_sum::Sum;
 use crate::generation::{self, GENERATION};
 use crate::questions::Willingness;
@@ -57,6 +58,16 @@ pub struct ConvergenceRecord {
     /// Nothing has failed, and all that is left to do waits for the `min` of a rule with `block`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub blocked: bool,
+    /// Until the host has converged: the first resources that have failed under its deploy, and
+    /// that nothing is going to retry.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub final_failures: Vec<String>,
+    /// How many exports the host rejects, or cannot publish.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub unapplied_exports: usize,
+    /// The lists of its rules to which several hosts belong.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lists: Vec<CollectedList>,
     /// Absent on a host without restart locks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub turns: Option<TurnReport>,
@@ -88,7 +99,11 @@ pub struct ConvergenceRecord {
     pub drained: bool,
 }
 
-/// A service was interrupted although a collector may still have applied its export.
+fn is_zero(count: &usize) -> bool {
+    *count == 0
+}
+
+/// A drain has ended, and a collector may still apply its export.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailedDrain {
     /// In milliseconds since 1970. It only tells one failure from the next.
@@ -117,6 +132,9 @@ impl ConvergenceRecord {
             acks: Vec::new(),
             rule_wait: None,
             blocked: false,
+            final_failures: Vec::new(),
+            unapplied_exports: 0,
+            lists: Vec::new(),
             turns: None,
             failed_drain: None,
             has_worked: None,

@@ -46,7 +46,13 @@ impl Address {
         [topic, export]
     }
 
-    /// Reads the second of the [`Address::paths`].
+    /// The second of the [`Address::paths`].
+    pub fn path(&self) -> String {
+        let [_, export] = self.paths();
+        export
+    }
+
+    /// Reads an [`Address::path`].
     pub fn from_path(path: &str) -> Option<Self> {
         let mut parts = path.splitn(4, '/');
         let from = HostName::parse(parts.next()?).ok()?;

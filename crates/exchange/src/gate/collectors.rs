@@ -22,6 +22,14 @@ pub enum Standing {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Collectors(pub BTreeMap<HostName, Standing>);
 
+/// Whether the last report of a collector allows that it applies exports of `from` with these
+/// [names](Address::name_in_topic).
+pub(super) fn may_apply(collector: &KnownHost, from: &HostName, names: &BTreeSet<String>) -> bool {
+    let Some(record) = &collector.record else { return true };
+    record.collects_from.as_ref().is_none_or(|hosts| hosts.contains(&from.to_string()))
+        && record.selects.as_ref().is_none_or(|selected| !selected.is_disjoint(names))
+}
+
 impl Collectors {
     /// `request` identifies the request of the host `me`, if it has made one.
     pub fn of(
@@ -36,10 +44,7 @@ impl Collectors {
         for (name, host) in hosts {
             let collects = host.topics().is_some_and(|collected| !collected.is_disjoint(&topics));
             // A host that cannot answer is judged by what it has last collected.
-            let sources = host.record.as_ref().and_then(|record| record.collects_from.as_ref());
-            let selected = host.record.as_ref().and_then(|record| record.selects.as_ref());
-            let lacks_me = sources.is_some_and(|hosts| !hosts.contains(&me.to_string()))
-                || selected.is_some_and(|selected| selected.is_disjoint(&names));
+            let lacks_me = !may_apply(host, me, &names);
             let ack = request.and_then(|id| host.ack(id)).filter(|ack| ack.done);
             if !collects || (ack.is_none() && host.absence().is_some() && lacks_me) {
                 continue;
@@ -71,6 +76,19 @@ impl Collectors {
     /// Whether no collector still applies the exports.
     pub fn have_dropped(&self) -> bool {
         self.0.values().all(|standing| *standing == Standing::Dropped)
+    }
+
+    /// Whether one of these collectors may still send requests, and could have stopped that.
+    pub fn is_applied_by(&self, collectors: &BTreeSet<HostName>) -> bool {
+        let is_excused = |standing: &&Standing| {
+            matches!(
+                standing,
+                Standing::Dropped
+                    | Standing::Absent(Absence::Offline)
+                    | Standing::Kept(KeepCause::Freeze | KeepCause::LeftInPlace)
+            )
+        };
+        collectors.iter().filter_map(|name| self.0.get(name)).any(|own| !is_excused(&own))
     }
 
     /// Names each collector with its result.

@@ -19,6 +19,9 @@
 //! released it: from waiting for the locks that the key lists, or with an empty list from its
 //! failures.
 //!
+//! Taking a lock is also a *roll call*: the other hosts of that lock write their standings again,
+//! and the holder counts only those that are newer than its own key.
+//!
 //! [`Table`] is the content of these keys, and the locker in `quorate_host` decides what one host
 //! writes.
 

@@ -90,6 +90,12 @@ pub struct ServiceStanding {
     /// Whether a rule keeps the host from queueing for the lock.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_blocked: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_paused: bool,
+    /// Whether the host writes this record again whenever another host takes the lock, which shows
+    /// that it is alive. An agent before generation 3 does not.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub answers_roll_calls: bool,
     /// The last change with which the service has worked.
     pub passed: Option<ServiceChange>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -142,6 +148,14 @@ pub(super) fn decode(bytes: &[u8]) -> HostStanding {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_standing_of_generation_3_promises_an_answer() {
+        let new = decode(include_bytes!("../../../../tests/compat/standing-1-answers.json"));
+        assert!(new[0].answers_roll_calls && new[0].is_paused);
+        let old = decode(include_bytes!("../../../../tests/compat/standing-1-members.json"));
+        assert!(!old[0].answers_roll_calls);
+    }
 
     #[test]
     fn stored_sample_says_why_a_member_is_down() {

@@ -244,6 +244,14 @@ impl Table {
         })
     }
 
+    /// The revision of the newest roll call that a host with these services must answer, or 0.
+    pub fn last_roll_call(&self, host: &HostName, services: &HostStanding) -> i64 {
+        let answering = || services.iter().filter(|own| own.answers_roll_calls && own.counts());
+        let others = self.held.iter().filter(|(holder, _)| *holder != host);
+        let calls = others.filter(|(_, claim)| answering().any(|own| claim.covers(&own.lock)));
+        calls.map(|(_, claim)| claim.revision).max().unwrap_or(0)
+    }
+
     /// The locks for which a rule keeps a host from queueing.
     fn blocked(&self, host: &HostName) -> Names {
         self.services_of(host).filter(|own| own.is_blocked).map(|own| own.lock.clone()).collect()

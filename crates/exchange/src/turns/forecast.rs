@@ -49,11 +49,12 @@ fn services_of(host: &KnownHost) -> impl Iterator<Item = &ServiceReport> {
     host.turns().into_iter().flat_map(|report| &report.services)
 }
 
-/// Says for whom a restart on the `changed` hosts would have to wait, one sentence for each lock.
+/// Says for whom the restarts would have to wait, in one sentence for each service. `restarts` gets
+/// a host and a lock.
 pub fn expected_waits(
     hosts: &KnownHosts,
     services: &[PlannedService],
-    changed: &BTreeSet<HostName>,
+    restarts: impl Fn(&HostName, &str) -> bool,
 ) -> Vec<String> {
     let mut sentences = Vec::new();
     for planned in services {
@@ -66,7 +67,7 @@ pub fn expected_waits(
         let needed = min_up(planned.declared_min_up, members.0.len());
         let mut waiting = Vec::new();
         for (&name, &is_up) in &members.0 {
-            if is_up && changed.contains(name) && members.up_beside(name) < needed {
+            if is_up && restarts(name, &planned.lock) && members.up_beside(name) < needed {
                 waiting.push(name);
             }
         }
@@ -78,9 +79,9 @@ pub fn expected_waits(
         let down = Vec::from_iter(down);
         let awaited = if down.is_empty() { "more hosts".to_owned() } else { listed(down) };
         sentences.push(format!(
-            "a restart on {} would wait for {awaited}, because the lock `{}` has `min_up` {needed}",
+            "a restart on {} would wait for {awaited}, because {} has `min_up` {needed}",
             listed(waiting),
-            shown(&planned.lock)
+            listed(planned.resources.iter().map(|resource| shown(resource)))
         ));
     }
     sentences

@@ -15,6 +15,12 @@ pub struct TurnReport {
     pub is_waiting: bool,
     /// The hosts that could end that wait if they got the deploy too.
     pub needs: BTreeSet<String>,
+    /// Whether a test keeps a service from its turn, and not only the turn of another host.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_blocked: bool,
+    /// The hosts whose work could end that.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub awaits: BTreeSet<String>,
     /// The host on which the change that this one waits for has failed. It may have been removed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stopped_by: Option<String>,

@@ -18,7 +18,7 @@ use quorate_resources::engine::{Engine, State};
 use quorate_resources::graph::{Graph, Origin, Vertex};
 use quorate_resources::kind::ledger::UNDO;
 use quorate_resources::kind::puppet::PUPPET;
-use quorate_resources::kind::restart_lock::is_term;
+use quorate_resources::kind::restart_lock::{self, is_term};
 use quorate_resources::kind::{gives_access, private, probe_fall, probe_timeout, str_field};
 
 /// The number of hex digits in a digest. It only has to tell a few versions apart.
@@ -28,9 +28,11 @@ const DIGEST_DIGITS: usize = 16;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Service {
     pub(super) lock: Option<String>,
+    /// Whether the site names the lock. Messages name only such a one.
+    pub(super) is_lock_declared: bool,
     pub(super) min_up: Option<usize>,
     pub(super) definitions: Definitions,
-    /// The digest of the parts, without their secrets.
+    /// The digest of the parts and the probes, without their secrets.
     pub(super) public_digest: String,
     /// The same without the name of this host, if that makes a difference.
     pub(super) neutral_digest: Option<String>,
@@ -62,6 +64,12 @@ pub(super) struct PartRole {
     pub(super) has_old_template: bool,
 }
 
+impl PartRole {
+    /// An undo that stops the service.
+    pub(super) const UNDO: PartRole =
+        PartRole { is_reloaded: false, follows_others: true, has_old_template: false };
+}
+
 pub(super) type Services = BTreeMap<ResourceId, Service>;
 
 pub(super) fn services(graph: &Graph, backends: &Backends, me: &HostName) -> Services {
@@ -79,7 +87,10 @@ pub(super) fn services(graph: &Graph, backends: &Backends, me: &HostName) -> Ser
         let mut service = describe(head, graph, &neighbours, backends, me);
         if let Some(ServiceLock { name, min_up }) = locks.remove(id) {
             service.lock = Some(name);
+            service.is_lock_declared = restart_lock::of(id.kind(), &head.fields).is_some();
             service.min_up = min_up;
+        } else {
+            service.definitions.probes = None;
         }
         services.insert(id.clone(), service);
     }
@@ -142,8 +153,12 @@ fn describe<'g>(
     }
 
     add_parts(&mut service, head, graph, neighbours, me);
-    service.undos = of_kind(graph, UNDO).map(|undo| undo.id.clone()).collect();
+    service.undos = undos(graph);
     service
+}
+
+pub(super) fn undos(graph: &Graph) -> BTreeSet<ResourceId> {
+    of_kind(graph, UNDO).map(|undo| undo.id.clone()).collect()
 }
 
 /// The `every` of a probe. A bare number means seconds.
@@ -222,6 +237,16 @@ fn add_parts<'g>(
         add_public(&secrets::hide(&id.to_string()));
         service.definitions.parts.insert(id.to_string(), short(own));
     }
+
+    let mut probes = Sha256::new();
+    for (check, fields) in &service.definitions.checks {
+        for (name, value) in fields.iter().flatten() {
+            let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+            probes.update(format!("{check}\0{name}\0{text}\0"));
+            add_public(&format!("{name}\0{}\0", secrets::hide(&text)));
+        }
+    }
+    service.definitions.probes = Some(short(probes));
     service.public_digest = short(public);
     service.neutral_digest = Some(short(neutral)).filter(|own| *own != service.public_digest);
 

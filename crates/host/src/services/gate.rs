@@ -8,6 +8,8 @@
 //! - Nothing is withdrawn for an interruption that still waits for a lock.
 //! - A withdrawn export returns only after a check that began after the interruption.
 //! - Only the wait for a lock has no time limit. An unhealthy service is not drained.
+//! - A failed drain goes ahead, unless a collector on which the turn insists still applies the
+//!   export. Then the exports return, and the interruption begins anew after a delay.
 //! - Without a result of its check, an export stays as the store has it. So a restart of the
 //!   agent neither withdraws nor revives an export.
 
@@ -16,12 +18,17 @@ use std::fmt;
 use std::time::Duration;
 
 use super::view::{CheckHealth, HostSurroundings};
-use quorate_base::ident::{ResourceId, listed};
+use quorate_base::ident::{HostName, ResourceId, listed};
 use quorate_exchange::exchange::Address;
 use quorate_exchange::gate::backends::{Backend, Backends};
 use quorate_exchange::gate::collectors::{Collectors, Standing};
 use quorate_exchange::questions::DrainState;
 use quorate_protocol::verdict::{WaitCause, WaitReason};
+
+/// The delay after a failed drain doubles from the first to the second. Each attempt makes all
+/// balancers reload twice.
+const RETRY_DELAY_MIN: Duration = Duration::from_secs(10);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(80);
 
 /// What wants to interrupt a service.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -88,6 +95,17 @@ struct Passage {
     report: Option<DrainReport>,
     /// The time of its first step.
     since: Option<Duration>,
+    /// The collectors without which the drain must not go ahead.
+    reliant: BTreeSet<HostName>,
+    failure: Option<DrainFailure>,
+}
+
+/// The last drain that has kept its interruption from going ahead.
+#[derive(Clone, Debug)]
+struct DrainFailure {
+    details: String,
+    delay: Duration,
+    retry_at: Duration,
 }
 
 impl Passage {
@@ -138,6 +156,8 @@ impl Gate {
             phase,
             report: None,
             since: None,
+            reliant: BTreeSet::new(),
+            failure: None,
         });
     }
 
@@ -150,6 +170,38 @@ impl Gate {
         {
             passage.phase = Phase::Locking(String::new());
         }
+    }
+
+    /// Names the collectors that must drop the exports. With `None`, a failed drain goes ahead.
+    pub(super) fn insist_on(&mut self, subject: &Subject, collectors: Option<BTreeSet<HostName>>) {
+        let Some(passage) = self.passages.get_mut(subject) else { return };
+        match collectors {
+            None => {
+                passage.reliant.clear();
+                passage.failure = None;
+            }
+            // Once the exports are withdrawn, no list reports them any more.
+            Some(collectors) if matches!(passage.phase, Phase::Locking(_)) => {
+                passage.reliant = collectors;
+            }
+            Some(_) => {}
+        }
+    }
+
+    /// What has gone wrong in the last drain, until the next one is due.
+    pub(super) fn recent_failure(&self, subject: &Subject, now: Duration) -> Option<&str> {
+        let failure = self.passages.get(subject)?.failure.as_ref()?;
+        (now < failure.retry_at).then_some(&failure.details)
+    }
+
+    /// Whether a drain has failed for the subject, and none has succeeded since.
+    pub(super) fn has_failed(&self, subject: &Subject) -> bool {
+        self.passages.get(subject).is_some_and(|passage| passage.failure.is_some())
+    }
+
+    /// Whether nothing is withdrawn for the subject yet.
+    pub(super) fn is_locking(&self, subject: &Subject) -> bool {
+        self.passages.get(subject).is_some_and(|own| matches!(own.phase, Phase::Locking(_)))
     }
 
     /// Ends an interruption, or gives it up. Returns the checks whose results are now too old.
@@ -196,7 +248,11 @@ impl Gate {
                     draining.extend(in_use.into_keys().cloned());
                 }
                 Phase::Lingering { until } => timers.push(until),
-                _ => {}
+                Phase::Locking(_) => {
+                    let retry = passage.failure.as_ref().map(|failure| failure.retry_at);
+                    timers.extend(retry.filter(|at| *at > now));
+                }
+                Phase::Open => {}
             }
             self.passages.insert(subject, passage);
         }
@@ -244,17 +300,29 @@ impl Gate {
             return None;
         }
 
-        let linger = longest(&in_use, |it| it.terms.linger);
-        passage.phase =
-            if linger.is_zero() { Phase::Open } else { Phase::Lingering { until: now + linger } };
         let is_complete = collectors.is_some_and(Collectors::have_dropped);
         let names = listed(in_use.keys().map(|export| export.id()));
         let silent = || "no answer from the store within the time limit".to_owned();
         let details = collectors.map_or_else(silent, Collectors::text);
         let verb = if is_complete { "drained" } else { "could not drain" };
         let text = format!("{verb} {names} for {subject}: {details}");
-        passage.report = Some(DrainReport { subject: subject.clone(), is_complete, text });
-        passage.report.clone()
+        let report = DrainReport { subject: subject.clone(), is_complete, text };
+
+        let reliant = &passage.reliant;
+        if !reliant.is_empty() && collectors.is_none_or(|all| all.is_applied_by(reliant)) {
+            let earlier = passage.failure.as_ref().map(|failure| failure.delay);
+            let delay = earlier.map_or(RETRY_DELAY_MIN, |delay| RETRY_DELAY_MAX.min(delay * 2));
+            passage.failure = Some(DrainFailure { details, delay, retry_at: now + delay });
+            passage.phase = Phase::Locking(String::new());
+            return Some(report);
+        }
+
+        let linger = longest(&in_use, |it| it.terms.linger);
+        passage.phase =
+            if linger.is_zero() { Phase::Open } else { Phase::Lingering { until: now + linger } };
+        passage.failure = None;
+        passage.report = Some(report.clone());
+        Some(report)
     }
 
     /// The backends that would lose requests through an interruption, as far as a drain can help.

@@ -218,6 +218,7 @@ impl Locker {
                 wanted.is_empty()
                     || stored.services != *wanted
                     || stored.revision < demand.online_since
+                    || stored.revision < table.last_roll_call(&self.host, wanted)
             }
             None => !wanted.is_empty(),
         };

@@ -3,13 +3,13 @@
 //! A probe may test a whole cluster, and then fails on members that still keep its quorum. Only the
 //! times tell that from a failure of the host itself, so each host notes when the others go down.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::peers::{LockPeers, PeerState, PeerStates};
 use super::record::TurnStage;
-use super::rules::TurnWait;
 use super::tracked::{Condition, TrackedService};
+use super::turn_wait::TurnWait;
 use super::view::HostView;
 use quorate_base::ident::HostName;
 use quorate_exchange::locks::Wait;
@@ -47,6 +47,21 @@ impl TrackedService {
         if let Some(former) = &self.record.former_lock {
             for name in LockPeers::of(former, host)?.absent() {
                 states.entry(name).or_insert(PeerState::Offline);
+            }
+        }
+        Some(states)
+    }
+
+    /// The states of the other hosts, with the `silent` ones as offline.
+    pub(super) fn answered_states<'a>(
+        &'a self,
+        silent: &BTreeSet<&HostName>,
+        host: HostView<'a>,
+    ) -> Option<PeerStates<'a>> {
+        let mut states = self.peer_states(host)?;
+        for (name, state) in &mut states {
+            if silent.contains(name) {
+                *state = PeerState::Offline;
             }
         }
         Some(states)
@@ -151,18 +166,45 @@ impl TrackedService {
                     && self.peer_states(host).is_some_and(are_present)))
     }
 
-    /// Why this host may not go down yet.
-    pub(super) fn wait_for_min_up(&self, host: HostView<'_>) -> Option<TurnWait> {
+    /// Whether a withdrawn host must not try a new change yet. Its probe may pass again in a moment,
+    /// and a bad change would then have taken the service below `min_up`.
+    pub(super) fn is_trial_in_doubt(&self, host: HostView<'_>) -> bool {
+        let has_just_failed = self.condition(host) == Condition::Unhealthy
+            && self.outages.doubt_ends.is_some()
+            && !self.is_stopped(host);
+        let may_be_cure =
+            self.has_tried_change() || self.record.probation.is_some() || host.around.is_rollback();
+        if self.exports().is_empty() || !has_just_failed || may_be_cure {
+            return false;
+        }
+        let (Some(trial), Some(peers), Some(states)) =
+            (self.next_trial(host), self.peers(host), self.peer_states(host))
+        else {
+            return false;
+        };
+
+        let up = states.values().filter(|state| **state == PeerState::Healthy).count();
+        up < min_up(self.service.min_up, states.len() + 1)
+            && !peers.passed().any(|passed| passed.is_same(&trial.change))
+    }
+
+    /// Why this host may not go down yet. The `silent` hosts count as down.
+    pub(super) fn wait_for_min_up(
+        &self,
+        silent: &BTreeSet<&HostName>,
+        host: HostView<'_>,
+    ) -> Option<TurnWait> {
         if self.is_down_by_itself(host) {
             return None;
         }
-        let Some(states) = self.peer_states(host) else {
+        let (Some(peers), Some(states)) = (self.peers(host), self.answered_states(silent, host))
+        else {
             return Some(TurnWait::Lock(Wait::Asking));
         };
         let is_failing = self.condition(host) == Condition::Unhealthy;
         let needed = if is_failing { PeerState::Running } else { PeerState::Healthy };
         let down = states.iter().filter(|(_, state)| **state < needed);
-        let down = Vec::from_iter(down.map(|(name, _)| (*name).clone()));
+        let down = Vec::from_iter(down.map(|(name, _)| peers.describe_down(name)));
         let min_up = min_up(self.service.min_up, states.len() + 1);
         let up = states.len() - down.len();
 

@@ -5,7 +5,8 @@
 //! |---|---|
 //! | `declared` | which resources of a graph make up a service |
 //! | `turns`, `tracked`, `rules` | when a service gets its turn, and whether that has passed |
-//! | `peers`, `min_up` | how the other hosts are, and whether enough of them are up |
+//! | `peers`, `min_up`, `last_entry` | how the other hosts are, and whether they can stand in |
+//! | `leaving` | when a service that the site has taken from this host may stop |
 //! | `stops` | when a change counts as failed on this host, and when that ends |
 //! | `gate` | which exports are published, and when a drain is over |
 //! | `locker` | what the host writes to take and release its locks |
@@ -17,6 +18,8 @@
 mod declared;
 mod gate;
 mod held_runs;
+mod last_entry;
+mod leaving;
 mod locker;
 mod min_up;
 mod peers;
@@ -25,6 +28,7 @@ mod record;
 mod rules;
 mod stops;
 mod tracked;
+mod turn_wait;
 mod turns;
 mod view;
 
@@ -44,9 +48,9 @@ use quorate_exchange::exchange::Address;
 use quorate_exchange::exchange::collector::KeptTemplates;
 use quorate_exchange::gate::backends::Backends;
 use quorate_exchange::gate::collectors::Collectors;
-use quorate_exchange::locks::{Names, mention};
+use quorate_exchange::locks::Names;
 use quorate_exchange::turns::TurnReport;
-use quorate_resources::engine::Engine;
+use quorate_resources::engine::{Engine, State};
 use quorate_resources::graph::Graph;
 
 /// The probes that a monitor checks with other fields than the graph has, or not at all.
@@ -93,6 +97,8 @@ pub struct HostServices {
     /// The effects of the next review.
     effects: Vec<ServiceEffect>,
     runs: BTreeSet<ResourceId>,
+    /// The probes whose run had begun before their checks started over.
+    early_probes: BTreeSet<ResourceId>,
 }
 
 impl HostServices {
@@ -122,6 +128,7 @@ impl HostServices {
             given_up_locks: Names::new(),
             effects: Vec::new(),
             runs: BTreeSet::new(),
+            early_probes: BTreeSet::new(),
         }
     }
 
@@ -133,12 +140,18 @@ impl HostServices {
 
     /// Finds the services of a graph that is about to run, and what must wait for their turns.
     /// `is_new_site` says that a deploy or a graph file has caused it, and no fact or export.
-    pub fn declare_graph(&mut self, graph: &Graph, engine: &Engine, is_new_site: bool) {
+    pub fn declare_graph(
+        &mut self,
+        graph: &Graph,
+        engine: &Engine,
+        is_new_site: bool,
+        around: &dyn HostSurroundings,
+    ) {
         if self.held.is_ending() {
             return;
         }
         // A service that leaves in the middle of its turn must not find it open when it returns.
-        for lost in self.turns.declare_graph(graph, engine, is_new_site, &self.name) {
+        for lost in self.turns.declare_graph(graph, engine, is_new_site, &self.name, around) {
             self.held.revoke(&lost);
             self.end_interruption(&Subject::Resource(lost));
         }
@@ -190,6 +203,7 @@ impl HostServices {
         around: &dyn HostSurroundings,
     ) -> Vec<ServiceEffect> {
         self.follow_undos(engine);
+        self.follow_early_probes(engine, around);
         let is_used = !self.gate.is_unused() || !self.turns.is_unused() || self.locker.is_some();
         if is_used && self.effects.is_empty() && !self.held.is_ending() {
             self.decide(engine, around, |turns, gate, host| turns.settle(now, gate, host));
@@ -227,6 +241,20 @@ impl HostServices {
         }
     }
 
+    /// Repeats the run of a probe that has passed with a result from before the restart.
+    fn follow_early_probes(&mut self, engine: &Engine, around: &dyn HostSurroundings) {
+        let mut repeated = BTreeSet::new();
+        for probe in self.early_probes.extract_if(.., |probe| !engine.has_run_ahead(probe)) {
+            let has_failed = engine.state_of(&probe) == Some(State::Failed);
+            if !has_failed && around.health(&probe) != CheckHealth::Confirmed {
+                repeated.insert(probe);
+            }
+        }
+        if !repeated.is_empty() {
+            self.effects.push(ServiceEffect::Run(repeated));
+        }
+    }
+
     fn decide(
         &mut self,
         engine: &Engine,
@@ -246,7 +274,14 @@ impl HostServices {
                 }
                 TurnEffect::Prove { service, checks } => {
                     self.held.revoke(&service);
-                    self.runs.extend(checks.iter().filter(|id| id.kind() == "probe").cloned());
+                    for probe in checks.iter().filter(|id| id.kind() == "probe") {
+                        // A second run would make a bad release fail only after twice the timeout.
+                        if engine.runs_after(probe, &service) {
+                            self.early_probes.insert(probe.clone());
+                        } else {
+                            self.runs.insert(probe.clone());
+                        }
+                    }
                     self.effects.extend(checks.into_iter().map(ServiceEffect::StartOver));
                 }
                 TurnEffect::Recheck { service, checks } => {
@@ -317,11 +352,11 @@ impl HostServices {
         }
         let lost = &self.reported_locks - held;
         let text = if lost.is_empty() {
-            format!("this host holds {}", mention(held))
+            format!("this host holds {}", self.turns.mention(held))
         } else if lost.is_subset(&self.given_up_locks) {
-            format!("released {}", mention(&lost))
+            format!("released {}", self.turns.mention(&lost))
         } else {
-            format!("this host no longer holds {}", mention(&lost))
+            format!("this host no longer holds {}", self.turns.mention(&lost))
         };
         self.effects.push(ServiceEffect::LocksChanged { has_gained: lost.is_empty(), text });
         self.reported_locks = held.clone();
@@ -339,6 +374,11 @@ impl HostServices {
 
     pub fn gate(&self) -> &Gate {
         &self.gate
+    }
+
+    /// The exports for which [`HostSurroundings::lists_with`] must have an answer.
+    pub fn watched_exports(&self) -> BTreeSet<Address> {
+        self.turns.watched_exports()
     }
 
     pub fn locker(&self) -> Option<&Locker> {
@@ -378,6 +418,6 @@ impl HostServices {
 
     /// `None` on a host without locks.
     pub fn report(&self, engine: &Engine, around: &dyn HostSurroundings) -> Option<TurnReport> {
-        self.turns.report(self.view(engine, around))
+        self.turns.report(&self.gate, self.view(engine, around))
     }
 }

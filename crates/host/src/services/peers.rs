@@ -1,10 +1,10 @@
 //! What the store says about the other hosts of a lock: how many are up, and which changes they
 //! have stopped.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::rules::TurnWait;
 use super::tracked::TrackedService;
+use super::turn_wait::{DownCause, DownHost, TurnWait};
 use super::view::HostView;
 use quorate_base::ident::HostName;
 use quorate_exchange::locks::{ServiceChange, ServiceStanding, Table};
@@ -78,6 +78,26 @@ impl<'a> LockPeers<'a> {
             states.entry(name).and_modify(|worst| *worst = state.min(*worst)).or_insert(state);
         }
         Some(states)
+    }
+
+    /// The other hosts that have not answered since this one took the lock.
+    pub(super) fn silent_hosts(&self) -> BTreeSet<&'a HostName> {
+        let Some(claim) = self.table.held.get(self.host.name) else { return BTreeSet::new() };
+        let expected = self.current().filter(|(_, own)| own.answers_roll_calls && own.counts());
+        let names = expected.map(|(name, _)| name);
+        names.filter(|name| self.table.standings[*name].revision < claim.revision).collect()
+    }
+
+    /// Why a host of the service, or of its list, is down.
+    pub(super) fn describe_down(&self, name: &HostName) -> DownHost {
+        let cause = if self.is_offline(name) {
+            DownCause::Offline
+        } else if self.current().any(|(other, own)| other == name && own.is_paused) {
+            DownCause::Paused
+        } else {
+            DownCause::Unhealthy
+        };
+        DownHost { cause, name: name.clone() }
     }
 
     /// The hosts of the service that are not known to be online and healthy.

@@ -3,11 +3,10 @@
 
 use std::time::Duration;
 
-use super::rules::TurnWait;
+use super::turn_wait::TurnWait;
 use super::view::RunState;
 use super::{CheckHealth, HostServices, HostSurroundings, Subject};
 use quorate_base::ident::ResourceId;
-use quorate_exchange::locks::mention;
 use quorate_exchange::questions::DrainState;
 use quorate_protocol::verdict::{WaitCause, WaitReason};
 use quorate_resources::engine::Engine;
@@ -86,7 +85,8 @@ impl HostServices {
     /// Why this host keeps its locks.
     pub fn held_locks_reason(&self, since: Duration) -> Option<WaitReason> {
         let locker = self.locker.as_ref()?;
-        let held = mention(&locker.stored()?.locks);
+        let locks = &locker.stored()?.locks;
+        let held = self.turns.mention(locks);
         let reason = |cause: &str, end: &str| {
             let why = format!("holds {held}{cause}");
             WaitReason::new(WaitCause::LockHeld, "this host", why, since, end)
@@ -98,7 +98,9 @@ impl HostServices {
         if self.gate.has_asked(&Subject::Reboot) {
             return Some(reason(" for a job", "its services are healthy afterwards"));
         }
+        let is_undeclared = |lock: &String| self.turns.service_of_undeclared(lock).is_some();
         Some(match (self.turns.lock_keeper(), locker.error()) {
+            (Some(_), _) if locks.iter().all(is_undeclared) => reason("", "it is healthy"),
             (Some(id), _) => reason(&format!(" for the restart of {id}"), "it is healthy"),
             (None, Some(error)) => reason(&format!(", because {error}"), "the store answers"),
             (None, None) => reason("", "its restart is over"),

@@ -28,10 +28,18 @@ pub(super) struct Definitions {
     pub(super) needs: BTreeSet<String>,
     /// The probes and units that show whether it works, with the fields of each probe that repeats.
     pub(super) checks: BTreeMap<String, Option<JsonFields>>,
+    /// The digest of the probes that repeat. `None` without a lock, and before generation 3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) probes: Option<String>,
     pub(super) exports: Vec<RecordedExport>,
     /// The templates of the parts that are gathered.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) templates: BTreeMap<String, RecordedTemplate>,
+}
+
+/// Whether two [digests of probes](Definitions::probes) are known to differ.
+pub(super) fn are_other_probes(one: &Option<String>, other: &Option<String>) -> bool {
+    one.is_some() && other.is_some() && one != other
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -183,6 +191,12 @@ pub(super) struct ServiceRecord {
     /// The lock before a rename, while a host that is down is known only under that name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) former_lock: Option<String>,
+    /// The resource before a rename, until the new one has replaced it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) former_name: Option<String>,
+    /// As the site has last declared it. A service that leaves the host still needs that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) min_up: Option<usize>,
     /// Whether the service has ever been healthy on this host.
     pub(super) has_worked: bool,
     pub(super) can_reload: bool,
@@ -191,6 +205,8 @@ pub(super) struct ServiceRecord {
     /// The change that the site wants, and the digests of its parts.
     pub(super) wanted: ServiceChange,
     pub(super) wanted_parts: BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) wanted_probes: Option<String>,
     /// The changes that it wanted before, the newest last. After a rollback, their deploys tell
     /// which failures of other hosts concern this one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -1,128 +1,20 @@
 //! Rules 3 to 6 of [`super::turns`]: which services take a turn together, and whether the standing
 //! of the other hosts lets them queue for their locks.
 
-use std::fmt;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use super::gate::Gate;
 use super::locker::LockWish;
 use super::peers::LockPeers;
 use super::tracked::{Condition, TrackedService};
+use super::turn_wait::TurnWait;
 use super::view::HostView;
-use quorate_base::ident::{HostName, counted, listed};
-use quorate_exchange::locks::{Names, Wait};
+use quorate_base::ident::HostName;
+use quorate_exchange::locks::Names;
 
 /// How long a healthy host lets an unhealthy one reach the queue first.
 pub(super) const HEAD_START: Duration = Duration::from_secs(1);
-
-/// Why a host may not take its turn yet.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum TurnWait {
-    Lock(Wait),
-    /// The host does not know yet whether its service works.
-    FirstCheck,
-    /// The probe has just begun to fail, perhaps because another host has died.
-    Doubt,
-    /// Too few other hosts are up.
-    MinUp {
-        min_up: usize,
-        up: usize,
-        down: Vec<HostName>,
-    },
-    /// The change has failed on this other host.
-    Stopped {
-        host: HostName,
-        was_healthy: bool,
-    },
-    /// This other host has taken the change, and it is not known that it works there.
-    Unproven(HostName),
-    UnhealthyHostFirst(HostName),
-}
-
-impl TurnWait {
-    /// Whether `quorate lock release` lets the waiting host go on.
-    pub(super) fn can_be_overridden(&self) -> bool {
-        matches!(self, TurnWait::MinUp { .. } | TurnWait::Stopped { .. } | TurnWait::Unproven(_))
-    }
-
-    /// Continues the word "until".
-    pub(super) fn end(&self) -> String {
-        match self {
-            TurnWait::Lock(_) => "the lock is free".to_owned(),
-            TurnWait::FirstCheck => "that check ends".to_owned(),
-            TurnWait::Doubt => "a dead host would be offline".to_owned(),
-            TurnWait::MinUp { .. } => "enough hosts are up".to_owned(),
-            TurnWait::Stopped { host, was_healthy: true } | TurnWait::Unproven(host) => {
-                format!("{host} passes with it, or you deploy a fix")
-            }
-            TurnWait::Stopped { .. } => "it passes somewhere, or you deploy a fix".to_owned(),
-            TurnWait::UnhealthyHostFirst(host) => format!("{host} has had its turn"),
-        }
-    }
-
-    /// For a command that shows nothing else while it waits.
-    pub(super) fn with_advice(&self, me: &HostName) -> String {
-        self.advice(me).map_or_else(|| self.to_string(), |advice| format!("{self}. {advice}"))
-    }
-
-    /// What the operator of the waiting host `me` can do.
-    pub(super) fn advice(&self, me: &HostName) -> Option<String> {
-        Some(match self {
-            TurnWait::Lock(Wait::Held { holder, .. }) => {
-                format!("`quorate status --on {holder}` shows why")
-            }
-            TurnWait::MinUp { down, .. } => {
-                let repair = down
-                    .first()
-                    .map(|host| format!("Repair {host}, or run `quorate host remove {host}`. "));
-                format!(
-                    "{}A lower `min_up` or `quorate lock release {me}` lets it go on anyway",
-                    repair.unwrap_or_default()
-                )
-            }
-            TurnWait::Stopped { host, was_healthy: true } | TurnWait::Unproven(host) => {
-                format!("`quorate lock release {host}` lets the other hosts try the change anyway")
-            }
-            TurnWait::Stopped { .. } => {
-                format!("`quorate lock release {me}` lets it try the change anyway")
-            }
-            _ => return None,
-        })
-    }
-}
-
-/// Continues a sentence such as "svc\[app\] is".
-impl fmt::Display for TurnWait {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            TurnWait::Lock(wait) => wait.fmt(f),
-            TurnWait::FirstCheck => f.write_str("waiting for the first check of its probe"),
-            TurnWait::Doubt => f.write_str("waiting, because its probe may fail for a dead host"),
-            TurnWait::MinUp { min_up, up, down } if down.is_empty() => {
-                write!(
-                    f,
-                    "waiting, because `min_up` is {min_up}, and its lock has {} in all",
-                    counted(up + 1, "host")
-                )
-            }
-            TurnWait::MinUp { min_up, down, .. } => {
-                let verb = if down.len() == 1 { "is" } else { "are" };
-                write!(f, "waiting, because {} {verb} down, and `min_up` is {min_up}", listed(down))
-            }
-            TurnWait::Stopped { host, was_healthy: true } => {
-                write!(f, "waiting, because this change has failed on {host}")
-            }
-            TurnWait::Stopped { host, was_healthy: false } => {
-                write!(f, "waiting, because this change has not cured {host}")
-            }
-            TurnWait::Unproven(host) => {
-                write!(f, "waiting, because this change may have broken {host}")
-            }
-            TurnWait::UnhealthyHostFirst(host) => {
-                write!(f, "waiting for {host}, which is unhealthy and goes first")
-            }
-        }
-    }
-}
 
 /// The next turn of a service.
 pub(super) struct TurnPlan<'a> {
@@ -151,6 +43,7 @@ pub(super) struct TurnRules<'a> {
     pub(super) wanting: Vec<&'a TrackedService>,
     /// The locks under which an operator has allowed one turn despite rules 4 and 5.
     pub(super) overrides: &'a Names,
+    pub(super) gate: &'a Gate,
     pub(super) now: Duration,
     pub(super) host: HostView<'a>,
 }
@@ -159,13 +52,14 @@ impl<'a> TurnRules<'a> {
     pub(super) fn plan(&self, tracked: &'a TrackedService) -> TurnPlan<'a> {
         let mut members = self.group_of(tracked);
         let mut obstacle = members.iter().find_map(|member| self.stop(member));
-        obstacle = obstacle.or_else(|| members.iter().find_map(|own| self.min_up_for_turn(own)));
+        obstacle = obstacle.or_else(|| members.iter().find_map(|own| self.doubt(own)));
+        obstacle = obstacle.or_else(|| members.iter().find_map(|own| self.failed_test(own)));
 
         // Rule 6: a restart that is due anyway does not wait with the change.
         let has_change = obstacle.is_none() || !tracked.can_restart_without_change(self.host);
         if !has_change {
             members = vec![tracked];
-            obstacle = self.min_up_for_turn(tracked);
+            obstacle = self.failed_test(tracked);
         }
 
         let is_unchecked = |own: &&TrackedService| {
@@ -215,14 +109,54 @@ impl<'a> TurnRules<'a> {
         peers.stop_of(&tracked.next_trial(self.host)?.change, tracked)
     }
 
-    pub(super) fn min_up(&self, tracked: &'a TrackedService) -> Option<TurnWait> {
+    fn doubt(&self, tracked: &'a TrackedService) -> Option<TurnWait> {
         self.peers(tracked)?;
-        tracked.wait_for_min_up(self.host)
+        tracked.is_trial_in_doubt(self.host).then_some(TurnWait::Doubt)
     }
 
-    /// The hosts behind a running turn stay in the queue, and count again when it has ended.
-    fn min_up_for_turn(&self, tracked: &'a TrackedService) -> Option<TurnWait> {
-        self.min_up(tracked).filter(|_| self.peers(tracked).is_some_and(|it| !it.is_turn_running()))
+    pub(super) fn min_up(&self, tracked: &'a TrackedService) -> Option<TurnWait> {
+        self.peers(tracked)?;
+        tracked.wait_for_min_up(&BTreeSet::new(), self.host)
+    }
+
+    /// Rule 4, as far as the host can know it before it has the lock.
+    fn failed_test(&self, tracked: &'a TrackedService) -> Option<TurnWait> {
+        let peers = self.peers(tracked)?;
+        // The hosts behind a running turn stay in the queue, and count again when it has ended.
+        if !peers.is_turn_running()
+            && let Some(wait) = tracked.wait_for_others(&BTreeSet::new(), self.host)
+        {
+            return Some(wait);
+        }
+
+        let lists = tracked.lists_to_drain(self.host)?;
+        if let Some(list) = lists.iter().find(|list| list.is_paused) {
+            return Some(TurnWait::PausedCollector(list.collector.clone()));
+        }
+        let failure = self.gate.recent_failure(&tracked.subject(), self.now);
+        failure.map(|text| TurnWait::FailedDrain(text.to_owned()))
+    }
+
+    /// Rule 4 for the holder of the lock, which counts only the hosts that have answered it.
+    pub(super) fn roll_call(&self, tracked: &'a TrackedService, is_turn: bool) -> Option<TurnWait> {
+        let peers = self.peers(tracked).filter(|peers| self.host.has_lock(peers.lock))?;
+        let silent = peers.silent_hosts();
+        let wait = match is_turn {
+            true => tracked.wait_for_others(&silent, self.host),
+            false => tracked.wait_for_min_up(&silent, self.host),
+        };
+        let is_needed = wait.is_some() && !silent.is_empty();
+        is_needed.then(|| TurnWait::RollCall(silent.into_iter().cloned().collect()))
+    }
+
+    /// The collecting hosts that must drop the exports of a service before it stops.
+    pub(super) fn reliant_collectors(
+        &self,
+        tracked: &'a TrackedService,
+    ) -> Option<BTreeSet<HostName>> {
+        self.peers(tracked)?;
+        let lists = tracked.lists_to_drain(self.host)?;
+        Some(lists.iter().map(|list| list.collector.clone()).collect())
     }
 
     fn unhealthy_host_first(&self, tracked: &'a TrackedService) -> Option<TurnWait> {

@@ -4,11 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::declared::Service;
+use super::declared::{PartRole, Service};
 use super::gate::{Gate, Offer, Subject};
 use super::min_up::Outages;
 use super::peers::LockPeers;
-use super::record::{Definitions, ServiceRecord, Turn, TurnStage, fields_from_json, resource_id};
+use super::record::{
+    Definitions, ServiceRecord, Turn, TurnStage, are_other_probes, fields_from_json, resource_id,
+};
 use super::rules::HEAD_START;
 use super::stops::CHANGES_MAX;
 use super::turns::TurnEffect;
@@ -53,6 +55,8 @@ pub(super) struct TrackedService {
     pub(super) record: ServiceRecord,
     /// Whether the record has changed since [`super::turns::Turns`] last looked.
     pub(super) is_revised: bool,
+    /// Whether the site no longer has the service; see [`super::leaving`].
+    pub(super) is_leaving: bool,
     /// The parts whose definition is not that of the record.
     changed: Vec<ResourceId>,
     /// Whether the service may not run with the wanted definitions yet.
@@ -89,6 +93,7 @@ impl TrackedService {
             service: Service::default(),
             record,
             is_revised: true,
+            is_leaving: false,
             changed: Vec::new(),
             is_outdated: true,
             checks: Vec::new(),
@@ -111,6 +116,7 @@ impl TrackedService {
             has_worked: true,
             wanted: change.clone(),
             wanted_parts: running.definitions.parts.clone(),
+            wanted_probes: running.definitions.probes.clone(),
             passed: Some(change),
             running: Some(running.definitions),
             ..ServiceRecord::default()
@@ -123,30 +129,51 @@ impl TrackedService {
     }
 
     /// Takes what a new graph declares.
-    pub(super) fn declare(&mut self, service: Service, is_new_site: bool, me: &HostName) {
+    pub(super) fn declare(&mut self, mut service: Service, is_new_site: bool, me: &HostName) {
+        // A rename is a restart, so the old process stops only in the turn of the new one.
+        let is_former =
+            |undo: &&ResourceId| self.record.former_name.as_deref() == Some(undo.name());
+        if let Some(undo) = service.undos.iter().find(is_former) {
+            service.parts.insert(undo.clone(), PartRole::UNDO);
+        }
         if self.service == service && !self.is_revised {
             return;
         }
+        self.is_leaving = false;
+        self.record.min_up = service.min_up;
         if self.record.lock != service.lock {
             let former = std::mem::replace(&mut self.record.lock, service.lock.clone());
             self.record.former_lock = former.or(self.record.former_lock.take());
         }
-        let is_new_change = self.record.wanted_parts != service.definitions.parts;
+        let probes = &service.definitions.probes;
+        let is_new_change = self.record.wanted_parts != service.definitions.parts
+            || are_other_probes(&self.record.wanted_probes, probes);
+        self.record.wanted_probes.clone_from(probes);
         if is_new_change {
             self.replace_wanted(&service, is_new_site);
         }
 
         let record = &mut self.record;
         self.is_outdated = match &record.running {
-            Some(running) => running.parts != service.definitions.parts,
+            Some(running) => {
+                running.parts != service.definitions.parts
+                    || are_other_probes(&running.probes, probes)
+            }
             None => !service.is_command && (self.is_outdated || is_new_change),
         };
         self.service = service;
         if !self.is_outdated && record.running.is_some() {
             record.running = Some(self.service.definitions.clone());
             record.site_changes.clear();
+            record.former_name = None;
         }
         self.compare(me);
+    }
+
+    /// Whether the service still runs under its former name, whose undo waits for the turn.
+    pub(super) fn awaits_rename(&self) -> bool {
+        let Some(name) = &self.record.former_name else { return false };
+        self.is_outdated && self.service.undos.iter().any(|undo| undo.name() == name)
     }
 
     fn replace_wanted(&mut self, service: &Service, is_new_site: bool) {
@@ -181,6 +208,13 @@ impl TrackedService {
             earlier.push(replaced);
             earlier.drain(..earlier.len().saturating_sub(CHANGES_MAX));
         }
+    }
+
+    /// Goes on with the recorded definitions instead of declared ones.
+    pub(super) fn keep_running(&mut self, running: Definitions, me: &HostName) {
+        self.service.definitions = running;
+        self.is_outdated = false;
+        self.compare(me);
     }
 
     /// The definitions that the probes and exports follow.
@@ -254,7 +288,8 @@ impl TrackedService {
     /// probe, which has nothing to check yet.
     pub(super) fn recorded_probes(&self) -> BTreeMap<ResourceId, Option<Fields>> {
         let mut probes = BTreeMap::new();
-        let Some(running) = self.record.running.as_ref().filter(|_| self.is_outdated) else {
+        let is_recorded = self.is_outdated || self.is_leaving;
+        let Some(running) = self.record.running.as_ref().filter(|_| is_recorded) else {
             return probes;
         };
         for (check, fields) in &self.service.definitions.checks {
@@ -325,12 +360,28 @@ impl TrackedService {
     /// Whether a run waits for the next turn.
     pub(super) fn needs_turn(&self, host: HostView<'_>) -> bool {
         self.stage() != Some(TurnStage::Changing)
-            && (host.held.asks_to_interrupt(&self.id) || self.waiting_parts(host).next().is_some())
+            && (host.held.asks_to_interrupt(&self.id)
+                || self.waiting_parts(host).next().is_some()
+                || self.only_probes_wait(host))
+    }
+
+    /// Whether the site has edited a probe, and no turn has allowed that yet.
+    fn has_untried_probes(&self) -> bool {
+        let is_covered = self.record.turn.as_ref().is_some_and(|turn| turn.covers_wanted);
+        let wanted = &self.service.definitions.probes;
+        !is_covered && self.record.running.iter().any(|old| are_other_probes(&old.probes, wanted))
+    }
+
+    /// Whether the edit of a probe needs a turn of its own, because nothing else is left to change.
+    fn only_probes_wait(&self, host: HostView<'_>) -> bool {
+        self.has_untried_probes()
+            && host.around.is_graph_whole()
+            && self.progress_of_runs(host) == Progress::Applied
     }
 
     /// Whether the next turn needs no drain.
     pub(super) fn only_reloads(&self, host: HostView<'_>) -> bool {
-        self.record.can_reload
+        (self.record.can_reload || self.only_probes_wait(host))
             && !host.held.asks_to_interrupt(&self.id)
             && self.waiting_parts(host).all(|part| self.is_reloaded(part))
     }
@@ -363,7 +414,9 @@ impl TrackedService {
         !self.service.is_command
             && host.held.asks_to_interrupt(&self.id)
             && self.in_effect().parts.get(&name) == own
-            && (!self.is_outdated || self.waiting_parts(host).next().is_some())
+            && (!self.is_outdated
+                || self.waiting_parts(host).next().is_some()
+                || (self.has_untried_probes() && self.changed.is_empty()))
             && !(self.has_unloaded_parts() && self.may_be_healthy(host))
     }
 
@@ -381,7 +434,7 @@ impl TrackedService {
 
     /// Whether its unit does not run.
     pub(super) fn is_stopped(&self, host: HostView<'_>) -> bool {
-        host.health(&self.id) == CheckHealth::Unhealthy
+        host.health(&self.id) == CheckHealth::Unhealthy && !self.awaits_rename()
     }
 
     /// Whether no balancer can list a service with exports. One that the agent has adopted gets
@@ -408,6 +461,13 @@ impl TrackedService {
     }
 
     fn progress(&self, host: HostView<'_>) -> Progress {
+        match self.progress_of_runs(host) {
+            Progress::Applied if self.has_untried_probes() => Progress::Postponed,
+            progress => progress,
+        }
+    }
+
+    fn progress_of_runs(&self, host: HostView<'_>) -> Progress {
         let own = host.run_state(&self.id);
         if own == RunState::Busy {
             return Progress::Busy;
@@ -652,6 +712,11 @@ impl TrackedService {
         gate: &mut Gate,
         host: HostView<'_>,
     ) -> Option<TurnEffect> {
+        if self.is_leaving {
+            self.follow_outages(now, host);
+            self.end_absence(gate);
+            return None;
+        }
         self.note_change(host);
         self.follow_runs(host);
         self.follow_outages(now, host);
@@ -755,6 +820,7 @@ impl TrackedService {
         }
         self.is_outdated = false;
         self.record.site_changes.clear();
+        self.record.former_name = None;
         self.note_change(host);
         self.compare(host.name);
     }
@@ -897,6 +963,11 @@ impl TrackedService {
             is_healthy,
             only_fails_probe: fails && !self.is_stopped(host) && !is_broken,
             is_broken: fails && is_broken,
+            is_paused: host.held.is_paused(),
+            answers_roll_calls: match self.service.min_up {
+                Some(min_up) => min_up > 0,
+                None => !self.service.is_command,
+            },
             is_command: self.service.is_command,
             is_lost: self.service.stays_stopped,
             ..standing

@@ -5,12 +5,15 @@
 //! 2. A host takes its turn before it changes the service. Until then, the old files stay.
 //! 3. A turn takes all its locks at once, also that of a migration of the same change. It never
 //!    waits for another lock, a fix or a person.
-//! 4. A host goes down only while `min_up` others are up, unless it is down by itself. Unhealthy
-//!    hosts go first.
+//! 4. A healthy service stops only after three tests: `min_up` others have answered afresh, each of
+//!    its lists keeps another healthy entry, and its drain has succeeded. A host that is down by
+//!    itself needs none of them, and goes first.
 //! 5. A change is stopped when it breaks a healthy host, in its turn or while another host still
 //!    lacks it. One that has not passed anywhere is tried on one unhealthy host at most.
 //! 6. A restart for a repair or a collected value does not wait with a change. A host that is cut
 //!    off needs no turn, and rules 4 and 5 apply only where the service has worked.
+//!
+//! An undo and a rename take turns too; see [`super::leaving`].
 //!
 //! Rule 1 does not delay the removal of an export or of a recipient. Under rule 2, new resources
 //! that are ordered after a waiting service wait too. Drift and collected values are written at
@@ -28,15 +31,19 @@ use super::declared::{self, Service};
 use super::gate::{DrainReport, Gate, Subject};
 use super::locker::{Demand, LockWish};
 use super::peers::LockPeers;
-use super::record::{RecordedExport, SavedServices, ServiceRecord, ServiceRecords, TurnStage};
-use super::rules::{TurnPlan, TurnRules, TurnWait};
+use super::record::{
+    RecordedExport, SavedServices, ServiceRecord, ServiceRecords, TurnStage, resource_id,
+};
+use super::rules::{TurnPlan, TurnRules};
 use super::tracked::TrackedService;
-use super::view::HostView;
-use quorate_base::ident::{HostName, ResourceId};
+use super::turn_wait::TurnWait;
+use super::view::{HostSurroundings, HostView};
+use quorate_base::ident::{HostName, ResourceId, listed};
+use quorate_base::secrets;
 use quorate_exchange::exchange::Address;
 use quorate_exchange::exchange::collector::KeptTemplates;
 use quorate_exchange::gate::backends::Backends;
-use quorate_exchange::locks::{HostStanding, Names, ServiceStanding, Wait};
+use quorate_exchange::locks::{HostStanding, Names, ServiceStanding, Wait, mention};
 use quorate_exchange::turns::TurnReport;
 use quorate_resources::engine::{Engine, State};
 use quorate_resources::graph::Graph;
@@ -150,13 +157,14 @@ impl Turns {
         engine: &Engine,
         is_new_site: bool,
         me: &HostName,
+        around: &dyn HostSurroundings,
     ) -> Vec<ResourceId> {
         let services = declared::services(graph, &self.declared, me);
         self.has_graph = true;
-        let mut lost = Vec::new();
+        let mut lost = BTreeMap::new();
         for (id, gone) in self.services.extract_if(.., |id, _| !services.contains_key(id)) {
-            self.rest.services.insert(id.to_string(), gone.record);
-            lost.push(id);
+            self.rest.services.insert(id.to_string(), gone.record.clone());
+            lost.insert(id, gone);
             self.is_revised = true;
         }
         let names: BTreeSet<String> = services.keys().map(ToString::to_string).collect();
@@ -171,7 +179,31 @@ impl Turns {
             });
             tracked.declare(service, is_new_site, me);
         }
-        lost
+        self.keep_leaving_services(&mut lost, graph, me, around);
+        lost.into_keys().collect()
+    }
+
+    /// Goes on tracking the services that must not stop without a turn, and takes them out of
+    /// `lost`. An earlier agent may have left their records.
+    fn keep_leaving_services(
+        &mut self,
+        lost: &mut BTreeMap<ResourceId, TrackedService>,
+        graph: &Graph,
+        me: &HostName,
+        around: &dyn HostSurroundings,
+    ) {
+        let is_leaving = |name: &String, record: &mut ServiceRecord| {
+            let was_leaving = lost.get(&resource_id(name)).is_some_and(|own| own.is_leaving);
+            let is_kept = record.lock.iter().any(|lock| around.is_service_kept_by_others(lock));
+            is_kept && (was_leaving || record.may_be_serving())
+        };
+        for (name, record) in Vec::from_iter(self.rest.services.extract_if(.., is_leaving)) {
+            let id = resource_id(&name);
+            let mut tracked =
+                lost.remove(&id).unwrap_or_else(|| TrackedService::new(id.clone(), record));
+            tracked.leave(&declared::undos(graph), me);
+            self.services.insert(id, tracked);
+        }
     }
 
     /// Whether neither [`Turns::settle`] nor [`Turns::step`] has anything to decide.
@@ -200,10 +232,19 @@ impl Turns {
         let mut restrictions = TurnRestrictions::default();
         for tracked in self.services.values() {
             tracked.restore_exports(&mut backends, me);
+            if tracked.is_leaving {
+                let earlier =
+                    gate.backends().iter().filter(|(_, own)| own.services.contains(&tracked.id));
+                for (address, backend) in
+                    earlier.filter(|(own, _)| !self.other_exports.contains(own))
+                {
+                    backends.entry(address.clone()).or_insert_with(|| backend.clone());
+                }
+            }
             restrictions.probes.extend(tracked.recorded_probes());
             restrictions.templates.extend(tracked.kept_templates());
             restrictions.guarded.extend(tracked.guarded());
-            if !tracked.service.is_command {
+            if !tracked.service.is_command && !tracked.awaits_rename() {
                 restrictions.exempt.insert(tracked.id.clone());
             }
         }
@@ -224,6 +265,12 @@ impl Turns {
         }
 
         let mut effects = Vec::new();
+        for (id, tracked) in self.services.extract_if(.., |_, own| own.has_left(host)) {
+            gate.end(&tracked.subject());
+            self.rest.services.insert(id.to_string(), tracked.into_lost_record());
+            self.is_revised = true;
+            effects.push(TurnEffect::Recheck { service: id, checks: Vec::new() });
+        }
         for tracked in self.services.values_mut() {
             effects.extend(tracked.settle(now, gate, host));
         }
@@ -306,6 +353,7 @@ impl Turns {
     ) -> Vec<TurnEffect> {
         self.follow_needs(now, gate, host);
         self.plan(now, gate, host);
+        self.insist_on_drains(now, gate, host);
 
         // A new agent must know its services before a maintenance that has waited can begin.
         let is_away = |own: &ServiceRecord| own.turn.iter().any(|it| it.stage == TurnStage::Away);
@@ -360,8 +408,17 @@ impl Turns {
         }
     }
 
+    /// Tells the gate which collectors can make the drain of each turn fail.
+    fn insist_on_drains(&self, now: Duration, gate: &mut Gate, host: HostView<'_>) {
+        let rules = self.rules(now, gate, host);
+        let demands = self.wanting().map(|own| (own.subject(), rules.reliant_collectors(own)));
+        for (subject, collectors) in Vec::from_iter(demands) {
+            gate.insist_on(&subject, collectors);
+        }
+    }
+
     fn open_turns(&mut self, now: Duration, gate: &Gate, host: HostView<'_>) -> Vec<TurnEffect> {
-        let rules = self.rules(now, host);
+        let rules = self.rules(now, gate, host);
         // A part whose check is still running would make its change only after the later parts.
         let is_running = |part: &ResourceId| host.engine.state_of(part) == Some(State::Running);
         let is_ready = |member: &TrackedService| {
@@ -401,8 +458,8 @@ impl Turns {
         self.services.values().filter(|tracked| tracked.wants_since.is_some())
     }
 
-    fn rules<'a>(&'a self, now: Duration, host: HostView<'a>) -> TurnRules<'a> {
-        TurnRules { wanting: self.wanting().collect(), overrides: &self.overrides, now, host }
+    fn rules<'a>(&'a self, now: Duration, gate: &'a Gate, host: HostView<'a>) -> TurnRules<'a> {
+        TurnRules { wanting: self.wanting().collect(), overrides: &self.overrides, gate, now, host }
     }
 
     /// Decides which locks the host wants and keeps, and why each interruption waits.
@@ -414,7 +471,8 @@ impl Turns {
         };
         let mut waits = BTreeMap::new();
         let mut blocked = Names::new();
-        for (subject, wish, obstacle) in self.wishes(&self.rules(now, host), gate) {
+        let rules = self.rules(now, gate, host);
+        for (subject, wish, obstacle) in self.wishes(&rules, gate) {
             if wish.locks.is_empty() || !host.needs_locks() {
                 continue;
             }
@@ -425,7 +483,11 @@ impl Turns {
             if obstacle.as_ref().is_some_and(TurnWait::can_be_overridden) {
                 blocked.extend(wish.locks.iter().cloned());
             }
+            let mut roll_call = None;
             if obstacle.is_none() {
+                if gate.is_locking(&subject) {
+                    roll_call = self.roll_call(&subject, &wish, &rules);
+                }
                 demand.wanted.push(wish);
             }
             // A holder or a silent store explains more than what follows from it.
@@ -433,9 +495,9 @@ impl Turns {
                 (_, Some(wait @ (Wait::Held { .. } | Wait::Store(_)))) => {
                     Some(TurnWait::Lock(wait))
                 }
-                (obstacle, lock_wait) => obstacle.or(lock_wait.map(TurnWait::Lock)),
+                (obstacle, lock_wait) => obstacle.or(lock_wait.map(TurnWait::Lock)).or(roll_call),
             };
-            waits.extend(wait.map(|wait| (subject, wait)));
+            waits.extend(wait.map(|wait| (subject, self.hide_undeclared_lock(wait))));
         }
         self.waits = waits;
 
@@ -448,6 +510,59 @@ impl Turns {
 
         let timers = self.services.values().flat_map(TrackedService::timers);
         self.next_due = timers.filter(|due| *due > now).min();
+    }
+
+    /// Why an interruption that has its locks must wait for the answers of other hosts.
+    fn roll_call<'a>(
+        &'a self,
+        subject: &Subject,
+        wish: &LockWish,
+        rules: &TurnRules<'a>,
+    ) -> Option<TurnWait> {
+        let is_turn = matches!(subject, Subject::Resource(_));
+        let is_concerned = |own: &&TrackedService| {
+            let has_lock = own.service.lock.iter().any(|lock| wish.locks.contains(lock));
+            let goes_down = match is_turn {
+                true => own.wants_since.is_some(),
+                false => own.stage() != Some(TurnStage::Away),
+            };
+            has_lock && goes_down
+        };
+        self.services.values().filter(is_concerned).find_map(|own| rules.roll_call(own, is_turn))
+    }
+
+    /// The service whose lock this is, if the site does not name that lock.
+    pub(super) fn service_of_undeclared(&self, lock: &str) -> Option<&ResourceId> {
+        let has_lock = |own: &&TrackedService| own.service.lock.as_deref() == Some(lock);
+        let tracked = self.services.values().find(has_lock)?;
+        (!tracked.service.is_lock_declared).then_some(&tracked.id)
+    }
+
+    fn hide_undeclared_lock(&self, wait: TurnWait) -> TurnWait {
+        match wait {
+            TurnWait::Lock(Wait::Held { lock, holder: host } | Wait::Behind { lock, host })
+                if self.service_of_undeclared(&lock).is_some() =>
+            {
+                TurnWait::OtherTurn(host)
+            }
+            wait => wait,
+        }
+    }
+
+    /// Names some locks in a sentence, by their services if the site names none of them.
+    pub(super) fn mention(&self, locks: &Names) -> String {
+        let services: Option<Vec<_>> =
+            locks.iter().map(|lock| self.service_of_undeclared(lock)).collect();
+        match services {
+            Some(all) => secrets::hide(&format!("the turn of {}", listed(all))).into_owned(),
+            None => mention(locks),
+        }
+    }
+
+    /// The exports of the services that want a turn.
+    pub(super) fn watched_exports(&self) -> BTreeSet<Address> {
+        let locking = self.wanting().filter(|tracked| tracked.service.lock.is_some());
+        locking.flat_map(TrackedService::exports).collect()
     }
 
     /// The locks that each interruption needs, and the rule that keeps it from queueing for them.
@@ -568,7 +683,7 @@ impl Turns {
     }
 
     /// `None` on a host without locks.
-    pub(super) fn report(&self, host: HostView<'_>) -> Option<TurnReport> {
+    pub(super) fn report(&self, gate: &Gate, host: HostView<'_>) -> Option<TurnReport> {
         host.locker?;
         let mut report = TurnReport { finished: self.finished, ..TurnReport::default() };
         for tracked in self.services.values() {
@@ -578,27 +693,55 @@ impl Turns {
             report.services.push(service);
         }
 
-        for wait in self.wanting().filter_map(|tracked| self.waits.get(&tracked.subject())) {
-            let helpers = match wait {
-                TurnWait::MinUp { down, .. } => down.as_slice(),
-                TurnWait::Stopped { host, .. } => {
-                    report.stopped_by = Some(host.to_string());
-                    std::slice::from_ref(host)
-                }
-                TurnWait::Lock(Wait::Held { .. } | Wait::Behind { .. })
-                | TurnWait::Unproven(_)
-                | TurnWait::UnhealthyHostFirst(_) => &[],
-                TurnWait::Lock(_) | TurnWait::FirstCheck | TurnWait::Doubt => continue,
-            };
-            report.is_waiting = true;
-            report.needs.extend(helpers.iter().take(NEEDED_HOSTS_MAX).map(ToString::to_string));
+        for tracked in self.wanting() {
+            // The host stays blocked while it repeats a failed drain.
+            report.is_blocked |= gate.has_failed(&tracked.subject());
+            if let Some(wait) = self.waits.get(&tracked.subject()) {
+                report_wait(wait, &mut report, host);
+            }
         }
         Some(report)
     }
 }
 
-/// The record of a service. The name of a command is often its text, so a new service also takes
-/// the record of one that has left the graph, and had its lock or one of its exports.
+/// Says whether a service waits for other hosts, and for which.
+fn report_wait(wait: &TurnWait, report: &mut TurnReport, host: HostView<'_>) {
+    let mut needed = Vec::new();
+    match wait {
+        TurnWait::MinUp { down, .. } => needed.extend(down.iter().map(|own| &own.name)),
+        TurnWait::LastEntry { collector, down, .. } => {
+            needed.extend(down.iter().map(|own| &own.name));
+            report.awaits.insert(collector.to_string());
+        }
+        TurnWait::Stopped { host, .. } => {
+            report.stopped_by = Some(host.to_string());
+            needed.push(host);
+        }
+        TurnWait::Lock(Wait::Held { .. } | Wait::Behind { .. })
+        | TurnWait::OtherTurn(_)
+        | TurnWait::PausedCollector(_)
+        | TurnWait::FailedDrain(_)
+        | TurnWait::Unproven(_)
+        | TurnWait::UnhealthyHostFirst(_) => {}
+        TurnWait::Lock(_) | TurnWait::FirstCheck | TurnWait::Doubt | TurnWait::RollCall(_) => {
+            return;
+        }
+    }
+
+    report.is_waiting = true;
+    report.is_blocked |= match wait {
+        // A host that is online finds out by itself whether its change works.
+        TurnWait::Unproven(other) => host.around.is_online(other) == Some(false),
+        wait => wait.can_be_overridden(),
+    };
+    for name in needed.into_iter().take(NEEDED_HOSTS_MAX) {
+        report.needs.insert(name.to_string());
+        report.awaits.insert(name.to_string());
+    }
+}
+
+/// The record of a service. A renamed service also takes the record of one that has left the graph,
+/// and had its lock, one of its exports or one of its probes.
 fn take_record(
     records: &mut ServiceRecords,
     id: &ResourceId,
@@ -616,7 +759,13 @@ fn take_record(
         let mut exports = old.running.iter().flat_map(|running| &running.exports);
         let has_same_lock = old.lock.is_some() && old.lock == service.lock;
         let is_alike = old.has_worked != service.is_command;
-        !declared.contains(name) && is_alike && (has_same_lock || exports.any(is_declared))
+        let mut probes = old.running.iter().flat_map(|running| running.checks.values().flatten());
+        let has_same_probe =
+            probes.any(|old| service.definitions.checks.values().flatten().any(|new| new == old));
+        let is_same = has_same_lock || exports.any(is_declared) || has_same_probe;
+        !declared.contains(name) && is_alike && is_same
     };
-    records.extract_if(.., is_predecessor).next().map(|(_, record)| record)
+    let (name, mut record) = records.extract_if(.., is_predecessor).next()?;
+    record.former_name.get_or_insert(name);
+    Some(record)
 }

@@ -7,6 +7,7 @@ use super::held_runs::HeldRuns;
 use super::locker::Locker;
 use quorate_base::ident::{HostName, ResourceId};
 use quorate_exchange::exchange::Address;
+use quorate_exchange::gate::lists::SharedList;
 use quorate_resources::engine::{Engine, State};
 
 /// How far the engine has got with a resource.
@@ -42,6 +43,15 @@ pub trait HostSurroundings {
     fn is_graph_whole(&self) -> bool;
     /// Whether the host undoes a deploy that has cut it off from the store.
     fn is_cut_off(&self) -> bool;
+    /// Whether the host has returned to its deploy from a later one.
+    fn is_rollback(&self) -> bool;
+    /// Whether the graph has all the undos that its site causes.
+    fn are_undos_planned(&self) -> bool;
+    /// Whether a deploy has taken the service with this lock from this host, but not from all.
+    fn is_service_kept_by_others(&self, lock: &str) -> bool;
+    /// The lists that rely on one of [`super::HostServices::watched_exports`]. `None` until they
+    /// are read.
+    fn lists_with(&self, export: &Address) -> Option<&[SharedList]>;
     fn health(&self, check: &ResourceId) -> CheckHealth;
     fn is_published(&self, export: &Address) -> bool;
     fn is_refused(&self, export: &Address, engine: &Engine) -> bool;

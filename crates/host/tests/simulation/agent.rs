@@ -13,6 +13,7 @@ use quorate_base::store::{Batch, LeaseId, StoreError};
 use quorate_exchange::exchange::Address;
 use quorate_exchange::exchange::collector::KeptTemplates;
 use quorate_exchange::exchange::convergence::{ConvergenceRecord, DeployStatus};
+use quorate_exchange::gate::lists::{SharedList, SharedLists};
 use quorate_exchange::locks;
 use quorate_host::services::{
     CheckHealth, EndedRun, HostServices, HostSurroundings, LockEvent, LockRequest, Offer, RunFate,
@@ -24,12 +25,14 @@ use quorate_resources::engine::{
 };
 use quorate_resources::graph::Vertex;
 use quorate_resources::kind::health::{Health, Tally};
+use quorate_resources::kind::ledger::UNDO;
 use quorate_resources::kind::{GraphView as _, Outcome, RunReport, str_field};
 
 use super::Cluster;
 use super::deploys::HostDeploy;
 use super::judge::Deed;
 use super::machine::Machine;
+use super::old_agent;
 use super::site::{self, PROBE_TIMEOUT, Quality, Version};
 
 const FALL: u32 = 2;
@@ -71,6 +74,8 @@ struct Knowledge {
     /// `None` while the store does not answer.
     online: Option<BTreeMap<HostName, i64>>,
     removed: BTreeSet<HostName>,
+    is_rollback: bool,
+    lists: SharedLists,
 }
 
 impl HostSurroundings for Knowledge {
@@ -84,6 +89,23 @@ impl HostSurroundings for Knowledge {
 
     fn is_cut_off(&self) -> bool {
         false
+    }
+
+    fn is_rollback(&self) -> bool {
+        self.is_rollback
+    }
+
+    fn are_undos_planned(&self) -> bool {
+        self.is_graph_whole()
+    }
+
+    /// The operator takes only one host out of the group.
+    fn is_service_kept_by_others(&self, _: &str) -> bool {
+        true
+    }
+
+    fn lists_with(&self, export: &Address) -> Option<&[SharedList]> {
+        self.lists.get(export).map(Vec::as_slice)
     }
 
     fn health(&self, check: &ResourceId) -> CheckHealth {
@@ -244,13 +266,14 @@ impl Agent {
         let is_connected = !round.cluster.is_stalled && !is_slow;
         let machine = &mut *round.machine;
         if is_connected && (machine.pause.is_none() || machine.state.deploy.is_none()) {
+            machine.state.highest_deploy = machine.state.highest_deploy.max(deploy.id);
             machine.state.deploy = Some(deploy);
         }
         if is_connected {
             self.database = round.cluster.database;
         }
         if !is_slow {
-            self.read_store(round.cluster);
+            self.read_store(round.cluster, machine);
         }
 
         self.follow_pause(machine.pause);
@@ -266,7 +289,7 @@ impl Agent {
         Ok(())
     }
 
-    fn read_store(&mut self, cluster: &Cluster) {
+    fn read_store(&mut self, cluster: &Cluster, machine: &Machine) {
         let claims = cluster.claims.iter().map(|(name, claim)| (name.clone(), claim.revision));
         let online = (!cluster.is_stalled).then(|| claims.collect());
         self.has_news |= online != self.known.online;
@@ -281,6 +304,13 @@ impl Agent {
         }
         self.known.online = online;
         self.known.removed.clone_from(&cluster.removed);
+        if !cluster.is_stalled && self.known.lists != cluster.lists {
+            self.known.lists.clone_from(&cluster.lists);
+            self.has_news = true;
+        }
+        if machine.has_old_agent {
+            events.iter_mut().for_each(|event| old_agent::read_own_standing(event, &machine.name));
+        }
 
         self.services.set_following_locks(true);
         let pause_end =
@@ -308,6 +338,7 @@ impl Agent {
         }
         self.loaded = Some((deploy.clone(), self.database));
         self.known.deploy = Some(deploy.id);
+        self.known.is_rollback = machine.state.is_rolled_back();
         self.run_graph(round, is_new_site);
     }
 
@@ -317,42 +348,50 @@ impl Agent {
         let shape = round.cluster.shape;
         let program =
             site::compile(shape, &deploy.release, &machine.name, *database, &self.templates);
-        if program.graph.vertices.is_empty() {
-            // The undos stop the services, and take their files away.
-            machine.processes.clear();
-            machine.files.clear();
-            machine.state.owed_refreshes.clear();
-            machine.is_new = true;
+        let mut graph = (*program.graph).clone();
+        // The site of a host that has left the group has a stand-in for the undo of `app`.
+        if let Some(stand_in) = graph.vertices.remove(&ResourceId::new("noop", "undo")) {
+            let id = ResourceId::new(UNDO, shape.app());
+            graph.vertices.insert(id.clone(), Arc::new(Vertex { id, ..Vertex::clone(&stand_in) }));
             self.runs.iter_mut().for_each(|run| run.may_change = false);
         }
-        let mut graph = (*program.graph).clone();
         if let Some(old) = self.engine.graph() {
             graph.keep(old);
         }
         self.services.declare_exports(program.backends.clone(), program.other_exports.clone());
-        self.services.declare_graph(&graph, &self.engine, is_new_site);
+        self.services.declare_graph(&graph, &self.engine, is_new_site, &self.known);
         self.services.held.take_graph(&graph);
         self.feed(Event::Graph(Arc::new(graph)));
-        self.update_monitors();
+        self.update_monitors(round);
     }
 
-    fn update_monitors(&mut self) {
+    fn update_monitors(&mut self, round: &mut Round<'_>) {
         let mut old = std::mem::take(&mut self.known.monitors);
-        let vertices = self.engine.graph().into_iter().flat_map(|graph| graph.vertices.values());
-        for probe in vertices.filter(|vertex| vertex.id.kind() == "probe") {
-            let recorded = self.services.recorded_probes().get(&probe.id);
-            let Some(fields) = recorded.map_or(Some(&probe.fields), Option::as_ref) else {
-                continue;
-            };
+        let mut probes = BTreeMap::new();
+        for vertex in self.engine.graph().into_iter().flat_map(|graph| graph.vertices.values()) {
+            if vertex.id.kind() == "probe" {
+                probes.insert(&vertex.id, Some(&vertex.fields));
+            }
+        }
+        probes.extend(self.services.recorded_probes().iter().map(|(id, own)| (id, own.as_ref())));
+
+        for (id, fields) in probes {
+            let Some(fields) = fields else { continue };
             let Some(Value::Int(port)) = fields.get("port") else { panic!("a probe has a port") };
-            let monitor = match old.remove(&probe.id) {
+            if let Some(number) = (*port as usize).checked_sub(site::WRONG_PORT) {
+                let version = Version { number, quality: Quality::Bad };
+                if old.get(id).is_some_and(|old| old.port != *port) {
+                    round.deeds.push(Deed::Writes { file: "probe", version });
+                }
+            }
+            let monitor = match old.remove(id) {
                 Some(monitor) if monitor.port == *port => monitor,
                 old => Monitor::new(
                     *port,
                     old.is_some_and(|old| old.health() == CheckHealth::Unhealthy),
                 ),
             };
-            self.known.monitors.insert(probe.id.clone(), monitor);
+            self.known.monitors.insert(id.clone(), monitor);
         }
     }
 
@@ -409,6 +448,7 @@ impl Agent {
         let mut report = RunReport::default();
         let result = match id.kind() {
             "file" => Some(write_file(&run, round)),
+            UNDO => Some(undo_service(&run, &mut report, round)),
             "exec" | "svc" => refresh_service(&mut run, &mut report, round),
             "probe" => match self.known.health(&id) {
                 CheckHealth::Confirmed | CheckHealth::Unmonitored => Some(Ok(Outcome::Unchanged)),
@@ -492,7 +532,7 @@ impl Agent {
                 self.templates = templates;
                 self.run_graph(round, false);
             }
-            ServiceEffect::Monitor => self.update_monitors(),
+            ServiceEffect::Monitor => self.update_monitors(round),
             ServiceEffect::StartOver(check) => {
                 self.known
                     .monitors
@@ -514,7 +554,10 @@ impl Agent {
         cluster.renew_claim(name, !std::mem::replace(&mut self.has_claim, true));
         let lock = cluster.shape.lock("app");
         if let Some(request) = self.request.take() {
-            let txn = request.txn(request.needs_lease().then_some(LeaseId(1)));
+            let mut txn = request.txn(request.needs_lease().then_some(LeaseId(1)));
+            if machine.has_old_agent {
+                old_agent::write_own_standing(&mut txn, name, cluster);
+            }
             let had_lock = cluster.locks_of(name).contains(lock);
             self.services.take_lock_event(LockEvent::Answered(Ok(cluster.store.txn(txn))));
             self.is_pausing_requests = true;
@@ -674,6 +717,34 @@ fn write_file(run: &Run, round: &mut Round<'_>) -> Result<Outcome, String> {
         round.deeds.push(Deed::Writes { file: name, version });
         Ok(Outcome::Changed("written".to_owned()))
     }
+}
+
+/// Stops the services, and takes their files away.
+fn undo_service(
+    run: &Run,
+    report: &mut RunReport,
+    round: &mut Round<'_>,
+) -> Result<Outcome, String> {
+    let Round { machine, cluster, deeds, .. } = round;
+    if machine.files.is_empty() {
+        return Ok(Outcome::Unchanged);
+    } else if !run.may_change {
+        return Ok(Outcome::WouldChange("stopped".into()));
+    }
+    let app = ResourceId::new(if cluster.shape.can_reload { "svc" } else { "exec" }, "app");
+    if run.terms.protected.as_ref().is_some_and(|all| all.contains(&app)) {
+        report.would_interrupt = Some(app);
+        return Err("no permit".to_owned());
+    }
+
+    if !machine.is_new {
+        deeds.push(Deed::Stops { has_worked: machine.works("app", cluster) });
+    }
+    machine.processes.clear();
+    machine.files.clear();
+    machine.state.owed_refreshes.clear();
+    machine.is_new = true;
+    Ok(Outcome::Changed("stopped".to_owned()))
 }
 
 /// `None` while the run goes on.

@@ -1,35 +1,51 @@
-//! A balancer that lists the backends with the real collector, and answers their drains.
+//! A balancer that lists the backends with the real collector, reports its lists, and answers
+//! their drains.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use dice::Dice;
 use quorate_base::ident::HostName;
+use quorate_exchange::deploy::progress::KnownHost;
+use quorate_exchange::exchange::Address;
+use quorate_exchange::exchange::acks::Absence;
+use quorate_exchange::exchange::collector::kept::KeepCause;
 use quorate_exchange::exchange::collector::{Collector, Input};
+use quorate_exchange::exchange::convergence::{ConvergenceRecord, Pause};
 use quorate_exchange::gate::collectors::{Collectors, Standing};
+use quorate_exchange::gate::lists::shared_lists;
 use quorate_resources::graph::{Collected, Program};
 use quorate_resources::kind::str_field;
 use quorate_template::matching::ThisHost;
 
-use super::machine::Machine;
+use super::site::Shape;
 use super::{Cluster, Host, site};
 
-const SITE: &str = "\
-graph: g
-collect:
-- {rule: backends, kind: value, GUARD
-   gather: {kind: file, name: list, path: /etc/lb/list,
+const RULE: &str = "\
+- {rule: NAME, kind: value, where: {host: HOSTS}, GUARD
+   gather: {kind: file, name: NAME, path: /etc/lb/NAME,
             content: '{% for e in exports %}{{ e.host }}:{{ e.fields.any }} {% endfor %}'}}
 ";
+
+/// The input of one step of the collector.
+#[derive(Default, PartialEq)]
+struct Sight {
+    exports: BTreeMap<HostName, usize>,
+    draining: BTreeSet<Address>,
+    /// The hosts that the operator has removed, or whose service an undo has stopped.
+    departed: BTreeSet<HostName>,
+    is_paused: bool,
+}
 
 pub(super) struct Balancer {
     program: Arc<Program>,
     collector: Collector,
-    /// The exports of the last step, and its result.
-    seen: BTreeMap<HostName, usize>,
-    applied: Vec<Collected>,
-    list: String,
+    seen: Sight,
+    /// The result of the last step.
+    collected: Vec<Collected>,
     pub(super) stalled_until: u64,
+    /// A paused agent collects and reports, but writes no file.
+    pub(super) is_paused: bool,
 }
 
 fn name() -> HostName {
@@ -37,61 +53,101 @@ fn name() -> HostName {
 }
 
 impl Balancer {
-    pub(super) fn new(has_guard: bool) -> Self {
-        let guard = if has_guard { "expect: {min: 1}," } else { "" };
-        let (program, mistakes) = quorate_site::yaml::parse(&SITE.replace("GUARD", guard));
+    pub(super) fn new(shape: Shape, guarded_min: usize) -> Self {
+        let guard = format!("expect: {{min: {guarded_min}}},");
+        let pools: &[_] = match shape.has_pools {
+            true => &[("production", "[w1, w2]"), ("staging", "[w3, w4, w5]")],
+            false => &[("backends", "'w*'")],
+        };
+        let mut text = "graph: g\ncollect:\n".to_owned();
+        for (name, hosts) in pools {
+            text += &RULE.replace("NAME", name).replace("HOSTS", hosts).replace("GUARD", &guard);
+        }
+
+        let (program, mistakes) = quorate_site::yaml::parse(&text);
         Balancer {
             program: Arc::new(program.unwrap_or_else(|| panic!("{mistakes:?}"))),
             collector: Collector::default(),
-            seen: BTreeMap::new(),
-            applied: Vec::new(),
-            list: String::new(),
+            seen: Sight::default(),
+            collected: Vec::new(),
             stalled_until: 0,
+            is_paused: false,
         }
     }
 
-    pub(super) fn lists(&self, host: &HostName) -> bool {
-        self.list.contains(&format!("{host}:"))
-    }
-
-    /// Whether the list has the port on which the backend listens.
-    pub(super) fn reaches(&self, machine: &Machine) -> bool {
-        machine.port().is_some_and(|port| self.list.contains(&format!("{}:{port} ", machine.name)))
-    }
-
-    pub(super) fn work(&mut self, cluster: &Cluster, hosts: &mut [Host], dice: &mut Dice) {
+    pub(super) fn work(&mut self, cluster: &mut Cluster, hosts: &mut [Host], dice: &mut Dice) {
         if cluster.is_stalled || cluster.now < self.stalled_until || dice.one_in(3) {
             return;
         }
-        if self.seen != cluster.exports {
-            self.seen.clone_from(&cluster.exports);
-            self.collect(cluster);
+        let mut sight = Sight {
+            exports: cluster.exports.clone(),
+            is_paused: self.is_paused,
+            ..Sight::default()
+        };
+        for Host { machine, agent } in hosts.iter() {
+            if machine.is_removed || machine.files.is_empty() {
+                sight.departed.insert(machine.name.clone());
+            }
+            if let Some(agent) =
+                agent.as_ref().filter(|_| !cluster.exports.contains_key(&machine.name))
+            {
+                sight.draining.extend(agent.services.gate().round().exports.clone());
+            }
         }
+        if self.seen != sight {
+            self.seen = sight;
+            self.collect(cluster);
+            self.report(cluster, hosts);
+        }
+
         for Host { machine, agent } in hosts {
             let Some(agent) = agent else { continue };
             let round = agent.services.gate().round();
-            if round.exports.is_empty() || self.seen.contains_key(&machine.name) {
+            if round.exports.is_empty() || self.seen.exports.contains_key(&machine.name) {
                 continue;
             }
-            let standing =
-                if self.lists(&machine.name) { Standing::Failed } else { Standing::Dropped };
-            agent
-                .services
-                .hear_collectors(round.number, Collectors(BTreeMap::from([(name(), standing)])));
+            let standing = if self.is_paused {
+                Standing::Absent(Absence::Paused)
+            } else if cluster.is_listed(&machine.name) {
+                Standing::Kept(KeepCause::Guard)
+            } else {
+                Standing::Dropped
+            };
+            agent.services.hear_collectors(round.number, Collectors([(name(), standing)].into()));
             agent.wake();
         }
     }
 
-    fn collect(&mut self, cluster: &Cluster) {
-        let exports = self.seen.iter().map(|(host, port)| site::export(host, "backend", *port));
+    fn collect(&mut self, cluster: &mut Cluster) {
+        let Sight { exports, draining, departed, .. } = &self.seen;
+        let exports = exports.iter().map(|(host, port)| site::export(host, "backend", *port));
         let exports: Vec<_> = exports.collect();
+        let withdrawn = departed.iter().map(|host| site::address(host, "backend").path());
+        self.collector.withdrawn = Arc::new(withdrawn.collect());
+        self.collector.draining.clone_from(draining);
+
         let me = ThisHost::new(name());
         let site = Arc::default();
         let mut input = Input::new(&self.program, &me, &site, &exports);
-        input.applied = &self.applied;
+        input.applied = &self.collected;
+        self.collected = self.collector.step(cluster.time(), input).resources;
 
-        self.applied = self.collector.step(cluster.time(), input).resources;
-        let list = self.applied.first().and_then(|list| str_field(&list.fields, "content"));
-        self.list = list.unwrap_or_default().to_owned();
+        if !self.is_paused {
+            let files = self.collected.iter();
+            cluster.entries = files.filter_map(|file| str_field(&file.fields, "content")).collect();
+        }
+        cluster.once_listed.extend(self.seen.exports.keys().cloned());
+        cluster
+            .once_listed
+            .retain(|host| !departed.contains(host) || cluster.exports.contains_key(host));
+    }
+
+    fn report(&self, cluster: &mut Cluster, hosts: &[Host]) {
+        let mut record = ConvergenceRecord::new(0, "", true);
+        record.lists.clone_from(&self.collector.lists);
+        record.deploy.paused = self.is_paused.then(Pause::default);
+        let reports = [(name(), KnownHost { online: true, record: Some(record) })].into();
+        let exports = hosts.iter().map(|host| site::address(&host.machine.name, "backend"));
+        cluster.lists = shared_lists(&reports, &exports.collect());
     }
 }

@@ -66,7 +66,7 @@ impl Deployer {
     fn record_of(&mut self, release: Release, other_change: usize) -> DeployRecord {
         let digest = format!(
             "{:?}-{:?}-{other_change}",
-            Vec::from_iter(release.files.values().map(|own| own.number)),
+            Vec::from_iter(release.versions().map(|own| own.number)),
             release.without
         );
         self.releases.insert(digest.clone(), release);
@@ -93,17 +93,22 @@ impl Deployer {
     }
 
     fn new_version(&self, quality: Quality) -> Version {
-        let versions = self.releases.values().flat_map(|release| release.files.values());
+        let versions = self.releases.values().flat_map(Release::versions);
         Version { number: versions.map(|version| version.number).max().unwrap_or(0) + 1, quality }
     }
 
-    /// Changes one file, and fixes the others.
+    /// Changes one file or the probe, and fixes the others.
     pub(super) fn new_release(&self, file: &'static str, quality: Quality) -> Release {
         let mut release = self.newest_release();
-        for version in release.files.values_mut().filter(|own| own.quality > Quality::Slow) {
+        let versions = release.files.values_mut().chain([&mut release.probe]);
+        for version in versions.filter(|own| own.quality > Quality::Slow) {
             *version = self.new_version(Quality::Good);
         }
-        release.files.insert(file, self.new_version(quality));
+        if file == "probe" {
+            release.probe = self.new_version(quality);
+        } else {
+            release.files.insert(file, self.new_version(quality));
+        }
         release
     }
 

@@ -37,6 +37,10 @@ impl Shop {
             13..16 => return self.deployer.roll_back(&mut self.dice, &mut self.cluster),
             16..34 => self.break_something(at),
             34..48 => return self.intervene(at),
+            48..78 if self.balancer.is_paused && self.dice.one_in(2) => {
+                self.balancer.is_paused = false;
+                Some("the balancer is resumed")
+            }
             48..78 if self.cluster.is_stalled || self.cluster.is_database_down => {
                 self.cluster.is_stalled = false;
                 self.cluster.is_database_down = false;
@@ -52,9 +56,13 @@ impl Shop {
 
     fn deploy_new_release(&mut self) {
         use Quality::{Bad, Good, Late, Refused, Rejected, Slow, Unmigratable};
-        let file = ["unit", "unit", "conf", "env"][self.dice.index(4)];
+        // A probe of the whole cluster would fail on all hosts because of one wrong probe.
+        let choices = if self.cluster.shape.is_clustered { 4 } else { 5 };
+        let file = ["unit", "unit", "conf", "env", "probe"][self.dice.index(choices)];
         let qualities = [Good, Good, Good, Slow, Bad, Bad, Late, Rejected, Refused, Unmigratable];
         let quality = match qualities[self.dice.index(qualities.len())] {
+            Good | Slow if file == "probe" => Good,
+            _ if file == "probe" => Bad,
             Refused | Unmigratable if file != "unit" => Bad,
             Unmigratable if !self.cluster.shape.has_migration => Good,
             quality => quality,
@@ -66,7 +74,7 @@ impl Shop {
     fn break_something(&mut self, at: usize) -> Option<&'static str> {
         let Shop { dice, cluster, hosts, balancer, judge, .. } = self;
         let Host { machine, agent } = &mut hosts[at];
-        Some(match dice.below(18) {
+        Some(match dice.below(19) {
             0..2 => {
                 cluster.is_stalled = true;
                 "the store stalls"
@@ -104,6 +112,10 @@ impl Shop {
             15 => {
                 machine.is_damaged = true;
                 "its machine breaks"
+            }
+            16 => {
+                balancer.is_paused = true;
+                "the balancer is paused"
             }
             _ => {
                 balancer.stalled_until = cluster.now + dice.below(20);
@@ -165,7 +177,7 @@ impl Shop {
                 machine.is_new = true;
                 "the operator reinstalls its agent"
             }
-            10 if is_spare => {
+            10 | 12 if is_spare => {
                 self.deployer.regroup(name, &mut self.dice, &mut self.cluster);
                 return None;
             }
@@ -253,6 +265,7 @@ impl Shop {
         self.cluster.is_stalled = false;
         self.cluster.is_database_down = false;
         self.balancer.stalled_until = 0;
+        self.balancer.is_paused = false;
         for at in 0..self.hosts.len() {
             if !self.hosts[at].machine.is_removed {
                 self.mend(at);

@@ -11,7 +11,6 @@ use quorate_base::ident::HostName;
 use quorate_exchange::locks::{Claim, Table, Wait};
 
 use super::agent::Agent;
-use super::balancer::Balancer;
 use super::faults::CLAIM_LEASE;
 use super::machine::Machine;
 use super::site::{Quality, Version};
@@ -36,6 +35,10 @@ pub(super) enum Deed {
     Migrates,
     Restarts {
         service: &'static str,
+        has_worked: bool,
+    },
+    /// An undo stops `app`.
+    Stops {
         has_worked: bool,
     },
     Publishes {
@@ -67,6 +70,7 @@ pub(super) struct Judge {
     down: Durations,
     holding: Durations,
     attended: Durations,
+    without_agent: Durations,
     uncured: Durations,
     in_circle: Durations,
     holding_and_waiting: Durations,
@@ -135,12 +139,7 @@ impl Judge {
         }
     }
 
-    pub(super) fn observe(
-        &mut self,
-        hosts: &mut [Host],
-        balancer: &Balancer,
-        cluster: &Cluster,
-    ) -> Result<(), String> {
+    pub(super) fn observe(&mut self, hosts: &mut [Host], cluster: &Cluster) -> Result<(), String> {
         let table = if cluster.store.has_key_ending("/lock-wait") {
             cluster.table()
         } else {
@@ -152,18 +151,14 @@ impl Judge {
             let Host { machine, agent } = &mut hosts[at];
             let name = &machine.name;
             let works = machine.works("app", cluster);
-            let is_offered = balancer.reaches(machine) || cluster.exports.contains_key(name);
+            let is_offered = cluster.is_reached(machine) || cluster.exports.contains_key(name);
             self.absent.count(name, !works || !is_offered, cluster);
             let is_missed = probes_wrong_port(machine, agent.as_ref());
             self.working.count(name, works && !is_missed, cluster);
             self.down.count(name, !works, cluster);
-            if cluster.shape.is_clustered {
-                self.holding.count(
-                    name,
-                    cluster.locks_of(name).contains(cluster.shape.lock("app")),
-                    cluster,
-                );
-            }
+            let has_lock = cluster.locks_of(name).contains(cluster.shape.lock("app"));
+            self.holding.count(name, has_lock, cluster);
+            self.without_agent.count(name, agent.is_none(), cluster);
             if works {
                 self.power_losses.remove(name);
             }
@@ -252,7 +247,7 @@ impl Judge {
                 .filter(|host| !host.machine.is_removed)
                 .map(|host| &host.machine.state.deploy);
             deploys.any(|deploy| {
-                deploy.as_ref().is_none_or(|own| own.release.files.values().any(|it| it == version))
+                deploy.as_ref().is_none_or(|own| own.release.versions().any(|it| it == version))
             })
         };
         self.reached.retain(|version, _| is_wanted(version));
@@ -278,7 +273,22 @@ impl Judge {
             let up = others().filter(|other| !other.is_removed && is_up(other)).count();
             up >= (members / 2 + 1).min(members - 1)
         };
-        let has_cover = is_excused || is_enough(&|other| self.absent.of(&other.name) <= NEWS_DELAY);
+        let may_serve = |other: &Machine| {
+            self.absent.of(&other.name) <= NEWS_DELAY && !self.has_missed_roll_call(other, name)
+        };
+        let has_cover = is_excused || is_enough(&may_serve);
+        let is_in_list = |other: &&Machine| {
+            cluster.shape.share_list(name, &other.name)
+                && cluster.once_listed.contains(&other.name)
+                && !other.is_removed
+        };
+        let is_list_shared = others().any(|other| is_in_list(&other));
+        let is_last_entry = is_list_shared
+            && !is_excused
+            && cluster.once_listed.contains(name)
+            && !others().filter(is_in_list).any(may_serve);
+        let has_missed_drain =
+            is_list_shared && cluster.is_listed(name) && !machine.state.is_rolled_back();
         // The agent has had the time to see that its service works.
         let is_seen_to_work =
             |own: &Machine| self.working.of(&own.name) > 3 && own.works("app", cluster);
@@ -287,6 +297,21 @@ impl Judge {
 
         let violation = match deed {
             Deed::Unlists if is_healthy && !has_cover => "takes its service below `min_up`",
+            Deed::Unlists if is_healthy && is_last_entry => "takes the last entry from its list",
+            Deed::Stops { has_worked: true }
+                if self.working.of(name) > 3 && !machine.is_released =>
+            {
+                // The host may be out of service already, for a turn or a maintenance.
+                let has_served = self.absent.of(name) == 0 && cluster.exports.contains_key(name);
+                let members =
+                    others().filter(|other| !other.is_removed && !other.is_new).count() + 1;
+                let up = others().filter(|other| !other.is_removed && may_serve(other)).count();
+                if has_served && up < (members / 2 + 1).min(members - 1) {
+                    "takes its service below `min_up` by an undo"
+                } else {
+                    return Ok(());
+                }
+            }
             Deed::Writes { version, .. } if !self.written.insert((name.clone(), version)) => {
                 return Ok(());
             }
@@ -342,7 +367,8 @@ impl Judge {
                     };
                     let is_up = |other: &Machine| {
                         other.works("app", cluster)
-                            || self.is_unseen_death(&other.name)
+                            || (self.is_unseen_death(&other.name)
+                                && !self.has_missed_roll_call(other, name))
                             || is_hidden(other)
                     };
                     if is_enough(&is_up) {
@@ -351,6 +377,8 @@ impl Judge {
                     "takes the quorum from its service"
                 } else if gate.is_some_and(|gate| !gate.is_drained()) {
                     "restarts without a drain"
+                } else if has_missed_drain {
+                    "restarts although its drain has failed"
                 } else {
                     return Ok(());
                 }
@@ -375,6 +403,11 @@ impl Judge {
             _ => return Ok(()),
         };
         Err(format!("{name} {violation}"))
+    }
+
+    /// Whether the agent of a host had ended before `holder` took its lock.
+    fn has_missed_roll_call(&self, other: &Machine, holder: &HostName) -> bool {
+        !other.has_old_agent && self.without_agent.of(&other.name) > self.holding.of(holder)
     }
 
     /// Whether no host can know yet that a member has lost power. The probes show that first,

@@ -46,6 +46,8 @@ pub(super) struct Machine {
     /// The operator has repaired the machine, so that its service works with any release.
     pub(super) bears_bad_files: bool,
     pub(super) is_removed: bool,
+    /// Its agent answers no roll call, like one of version 0.10.
+    pub(super) has_old_agent: bool,
     /// `Some(true)` is a pause with a drain.
     pub(super) pause: Option<bool>,
     pub(super) state: StateDirectory,
@@ -61,8 +63,15 @@ pub(super) struct Machine {
 pub(super) struct StateDirectory {
     pub(super) services: Vec<u8>,
     pub(super) deploy: Option<HostDeploy>,
+    pub(super) highest_deploy: u64,
     pub(super) owed_refreshes: BTreeSet<(ResourceId, ResourceId)>,
     pub(super) begun_refreshes: BTreeSet<ResourceId>,
+}
+
+impl StateDirectory {
+    pub(super) fn is_rolled_back(&self) -> bool {
+        self.deploy.as_ref().is_some_and(|deploy| deploy.id < self.highest_deploy)
+    }
 }
 
 impl Machine {
@@ -79,6 +88,7 @@ impl Machine {
             is_damaged: false,
             bears_bad_files: false,
             is_removed: false,
+            has_old_agent: false,
             pause: None,
             state: StateDirectory::default(),
             report: None,

@@ -12,6 +12,7 @@ mod deploys;
 mod faults;
 mod judge;
 mod machine;
+mod old_agent;
 mod records;
 mod scenarios;
 mod site;
@@ -23,6 +24,7 @@ use std::time::Duration;
 use dice::Dice;
 use quorate_base::ident::HostName;
 use quorate_base::store::Txn;
+use quorate_exchange::gate::lists::SharedLists;
 use quorate_exchange::locks::{self, Claim, Names, Table};
 
 use self::agent::{Agent, Round};
@@ -54,6 +56,12 @@ struct Cluster {
     is_database_down: bool,
     /// The exports in the store, each with the port that it names.
     exports: BTreeMap<HostName, usize>,
+    /// The files of the balancer, which have `HOST:PORT` for each entry.
+    entries: String,
+    /// The hosts whose exports the balancer has seen, and that nobody has taken away.
+    once_listed: BTreeSet<HostName>,
+    /// What its report in the store says about each backend.
+    lists: SharedLists,
     /// The hosts that the store takes for online.
     claims: BTreeMap<HostName, OnlineClaim>,
     /// The deployed versions of `conf` by their numbers, which is all that a template has.
@@ -78,6 +86,16 @@ impl Cluster {
 
     fn time(&self) -> Duration {
         Duration::from_secs(self.now)
+    }
+
+    fn is_listed(&self, host: &HostName) -> bool {
+        self.entries.contains(&format!("{host}:"))
+    }
+
+    /// Whether the balancer has the port on which the backend listens.
+    fn is_reached(&self, machine: &Machine) -> bool {
+        let has_port = |port| self.entries.contains(&format!("{}:{port} ", machine.name));
+        machine.port().is_some_and(has_port)
     }
 
     fn table(&self) -> Table {
@@ -123,8 +141,17 @@ impl Shop {
     fn new(seed: u64, trace: Option<String>) -> Shop {
         let mut dice = Dice::new(seed);
         let shape = Shape::new(&mut dice);
-        let count = if shape.is_clustered { [3, 3, 5][dice.index(3)] } else { 2 + dice.index(3) };
-        Shop::with_hosts(dice, shape, count, trace)
+        let count = match shape {
+            Shape { is_clustered: true, .. } => [3, 3, 5][dice.index(3)],
+            Shape { has_pools: true, .. } => 5,
+            _ => 2 + dice.index(3),
+        };
+        let old_agent = dice.one_in(4).then(|| dice.index(count));
+        let mut shop = Shop::with_hosts(dice, shape, count, trace);
+        if let Some(at) = old_agent {
+            shop.hosts[at].machine.has_old_agent = true;
+        }
+        shop
     }
 
     fn with_hosts(mut dice: Dice, shape: Shape, count: usize, trace: Option<String>) -> Shop {
@@ -137,6 +164,9 @@ impl Shop {
             database: 1,
             is_database_down: false,
             exports: BTreeMap::new(),
+            entries: String::new(),
+            once_listed: BTreeSet::new(),
+            lists: SharedLists::new(),
             claims: BTreeMap::new(),
             confs: BTreeMap::from([(Version::FIRST.number, Version::FIRST)]),
             removed: BTreeSet::new(),
@@ -150,7 +180,7 @@ impl Shop {
             let mut machine = Machine::new(name, &cluster);
             hosts.push(Host { agent: Some(Agent::start(&mut machine)), machine });
         }
-        let balancer = Balancer::new(dice.one_in(2));
+        let balancer = Balancer::new(shape, dice.index(3));
         Shop {
             dice,
             cluster,
@@ -211,9 +241,9 @@ impl Shop {
             for at in self.dice.order(self.hosts.len()) {
                 self.work(at)?;
             }
-            self.balancer.work(&self.cluster, &mut self.hosts, &mut self.dice);
+            self.balancer.work(&mut self.cluster, &mut self.hosts, &mut self.dice);
         }
-        self.judge.observe(&mut self.hosts, &self.balancer, &self.cluster)?;
+        self.judge.observe(&mut self.hosts, &self.cluster)?;
         self.deployer.work(&mut self.cluster, &self.hosts, &mut self.dice);
         Ok(())
     }
@@ -256,7 +286,7 @@ impl Shop {
             agent.passed_deploy().is_some()
                 && agent.services.locker().is_some_and(|locker| !locker.has_record())
         };
-        let is_listed = self.cluster.shape.is_clustered || self.balancer.reaches(machine);
+        let is_listed = self.cluster.shape.is_clustered || self.cluster.is_reached(machine);
         machine.is_removed
             || (machine.runs(release, &self.cluster)
                 && is_listed

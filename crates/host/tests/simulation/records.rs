@@ -9,9 +9,10 @@ use serde_json::Value;
 /// A service in its turn, with a gathered file and a renamed lock.
 const SAMPLE: &str = r#"{"v": 1, "boot": "1", "failures": {}, "services": {"exec[app]": {
   "lock": "front", "former_lock": "web", "has_worked": true,
+  "former_name": "exec[old]", "min_up": 2, "wanted_probes": "098f6bcd4621d373",
   "running": {
     "parts": {"exec[app]": "5d41402abc4b2a76", "file[peers]": "7d793037a0760186"},
-    "needs": ["file[peers]"], "checks": {}, "exports": [],
+    "needs": ["file[peers]"], "checks": {}, "probes": "098f6bcd4621d373", "exports": [],
     "templates": {"file[peers]": {
       "fields": {"path": "/srv/peers", "content": "{{ vars.port }} {{ exports | length }}"},
       "bindings": {
@@ -31,6 +32,7 @@ fn stored_record_keeps_its_templates_and_its_former_lock() {
     let [old, new] = [SAMPLE.as_bytes(), &saved].map(|bytes| {
         serde_json::from_slice::<Value>(bytes).unwrap()["services"]["exec[app]"].take()
     });
-    assert_eq!(new["former_lock"], "web");
-    assert_eq!(new["running"], old["running"]);
+    for key in ["former_lock", "former_name", "min_up", "wanted_probes", "running"] {
+        assert_eq!(new[key], old[key]);
+    }
 }

@@ -191,3 +191,127 @@ fn intact_member_waits_for_the_broken_one_after_maintenance() {
     shop.pass(LONG_ENOUGH);
     assert_eq!(shop.count_running(&fix), 3);
 }
+
+#[test]
+fn member_that_has_just_died_counts_as_down() {
+    for is_clustered in [false, true] {
+        let mut shop = Shop::settled(Shape { is_clustered, ..Shape::default() });
+        shop.cut_power(2);
+        let release = shop.deploy_unit(Quality::Good);
+        shop.pass(LONG_ENOUGH);
+        assert_eq!(shop.count_running(&release), 0);
+    }
+}
+
+#[test]
+fn agent_of_version_0_10_counts_by_its_stored_standing() {
+    let mut shop = Shop::with_hosts(Dice::new(0), Shape::default(), 3, None);
+    shop.hosts[0].machine.has_old_agent = true;
+    shop.pass(10);
+    let release = shop.deploy_unit(Quality::Good);
+    shop.pass(LONG_ENOUGH);
+    assert_eq!(shop.count_running(&release), 3);
+}
+
+#[test]
+fn last_entry_of_a_pool_waits_for_its_dead_partner() {
+    let shape = Shape { has_pools: true, ..Shape::default() };
+    let mut shop = Shop::with_hosts(Dice::new(0), shape, 5, None);
+    shop.deployer.uses_steps = false;
+    shop.pass(10);
+    shop.cut_power(1);
+    shop.pass(20);
+
+    let release = shop.deploy_unit(Quality::Good);
+    shop.pass(LONG_ENOUGH);
+    assert_eq!(shop.count_running(&release), 3);
+    assert!(!shop.runs(0, &release));
+
+    shop.hosts[1].machine.boot(&shop.cluster);
+    shop.restart_agent(1);
+    shop.pass(LONG_ENOUGH);
+    assert_eq!(shop.count_running(&release), 5);
+}
+
+#[test]
+fn paused_balancer_holds_back_a_release_but_no_rollback() {
+    let mut shop = Shop::settled(Shape::default());
+    shop.balancer.is_paused = true;
+    let release = shop.deploy_unit(Quality::Good);
+    shop.pass(LONG_ENOUGH);
+    assert_eq!(shop.count_running(&release), 0);
+    assert_eq!(shop.cluster.exports.len(), 3);
+
+    shop.balancer.is_paused = false;
+    shop.pass(LONG_ENOUGH);
+    assert_eq!(shop.count_running(&release), 3);
+
+    shop.balancer.is_paused = true;
+    shop.deployer.roll_back(&mut shop.dice, &mut shop.cluster);
+    shop.pass(LONG_ENOUGH);
+    assert_eq!(shop.count_running(&Release::first()), 3);
+}
+
+#[test]
+fn failed_drain_publishes_again_and_is_repeated() {
+    let mut shop = Shop::settled(Shape::default());
+    shop.balancer.stalled_until = shop.cluster.now + 60;
+    let release = shop.deploy_unit(Quality::Good);
+    let first = shop.pass_until(|shop, at| !shop.hosts[at].machine.locks.is_empty());
+    shop.pass_until(|shop, at| at == first && shop.hosts[at].machine.locks.is_empty());
+    assert!(shop.cluster.exports.contains_key(&shop.hosts[first].machine.name));
+    assert_eq!(shop.count_running(&release), 0);
+
+    shop.pass(2 * LONG_ENOUGH);
+    assert_eq!(shop.count_running(&release), 3);
+}
+
+#[test]
+fn undo_stops_a_service_only_while_enough_others_are_up() {
+    for is_clustered in [false, true] {
+        let mut shop = Shop::settled(Shape { is_clustered, ..Shape::default() });
+        shop.cut_power(2);
+        shop.pass(20);
+        let without = Some(shop.hosts[0].machine.name.clone());
+        shop.deploy(&Release { without, ..Release::first() });
+        shop.pass(LONG_ENOUGH);
+        assert!(shop.runs(0, &Release::first()));
+        assert_eq!(shop.cluster.exports.len(), if is_clustered { 0 } else { 2 });
+
+        shop.hosts[2].machine.boot(&shop.cluster);
+        shop.restart_agent(2);
+        shop.pass(LONG_ENOUGH);
+        assert!(shop.hosts[0].machine.processes.is_empty());
+    }
+}
+
+#[test]
+fn misspelt_probe_reaches_one_host() {
+    let mut shop = Shop::settled(Shape::default());
+    let typo = shop.deployer.new_release("probe", Quality::Bad);
+    shop.deploy(&typo);
+    shop.pass(LONG_ENOUGH);
+    assert_eq!(shop.cluster.exports.len(), 2);
+
+    let fix = shop.deployer.new_release("probe", Quality::Good);
+    shop.deploy(&fix);
+    shop.pass(LONG_ENOUGH);
+    assert_eq!(shop.cluster.exports.len(), 3);
+    assert_eq!(shop.judge.restarts, 0);
+}
+
+#[test]
+fn short_outage_of_the_database_starts_no_untried_release() {
+    let mut shop = Shop::settled(Shape::default());
+    shop.cut_power(2);
+    shop.pass(20);
+    let release = shop.deploy_unit(Quality::Bad);
+    shop.pass(10);
+
+    shop.cluster.is_database_down = true;
+    shop.pass(6);
+    shop.cluster.is_database_down = false;
+    shop.pass(LONG_ENOUGH);
+    assert_eq!(shop.count_running(&release), 0);
+    assert_eq!(shop.cluster.exports.len(), 2);
+}

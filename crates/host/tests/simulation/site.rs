@@ -21,6 +21,9 @@ use quorate_template::matching::ThisHost;
 /// In seconds.
 pub(super) const PROBE_TIMEOUT: u64 = 12;
 
+/// What a misspelt probe asks. Nothing listens there.
+pub(super) const WRONG_PORT: usize = 60_000;
+
 /// How many compiled sites a run of many seeds keeps in memory.
 const CACHE_MAX: usize = 20_000;
 
@@ -48,6 +51,8 @@ pub(super) struct Shape {
     pub(super) gathers_conf: bool,
     /// `app` has no `lock`.
     pub(super) has_default_lock: bool,
+    /// The balancer has one list for the first two hosts, and one for the others.
+    pub(super) has_pools: bool,
 }
 
 impl Shape {
@@ -61,7 +66,18 @@ impl Shape {
             has_template: dice.one_in(2),
             gathers_conf: dice.one_in(3),
             has_default_lock: !is_clustered && dice.one_in(2),
+            has_pools: !is_clustered && dice.one_in(4),
         }
+    }
+
+    /// Whether two hosts belong to the same list of the balancer.
+    pub(super) fn share_list(self, one: &HostName, other: &HostName) -> bool {
+        let is_first = |host: &HostName| matches!(host.as_str(), "w1" | "w2");
+        !self.has_pools || is_first(one) == is_first(other)
+    }
+
+    pub(super) fn app(self) -> &'static str {
+        if self.can_reload { "svc[app]" } else { "exec[app]" }
     }
 
     /// The name of a service's lock.
@@ -108,6 +124,8 @@ pub(super) type Files = BTreeMap<&'static str, Version>;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Release {
     pub(super) files: Files,
+    /// The version of the probe of `app`. A bad one asks [`WRONG_PORT`].
+    pub(super) probe: Version,
     /// The host that has left the group.
     pub(super) without: Option<HostName>,
 }
@@ -116,8 +134,13 @@ impl Release {
     pub(super) fn first() -> Release {
         Release {
             files: ["unit", "conf", "env"].map(|name| (name, Version::FIRST)).into(),
+            probe: Version::FIRST,
             without: None,
         }
+    }
+
+    pub(super) fn versions(&self) -> impl Iterator<Item = &Version> {
+        self.files.values().chain([&self.probe])
     }
 }
 
@@ -148,12 +171,14 @@ pub(super) fn export(from: &HostName, name: &str, number: usize) -> Arc<Export> 
 
 fn text(shape: Shape, release: &Release, host: &HostName) -> String {
     if release.without.as_ref() == Some(host) {
-        return "graph: g\n".to_owned();
+        return "graph: g\nresources: {noop: [{name: undo}]}\n".to_owned();
     }
-    let app = if shape.can_reload { "svc[app]" } else { "exec[app]" };
+    let app = shape.app();
     let port = release.files["unit"].number;
-    let probe = |name: &str, port: usize| {
-        format!("{{name: {name}, port: {port}, every: 1s, timeout: {PROBE_TIMEOUT}}}")
+    let probe = |name: &str, port: usize, Version { number, quality }| {
+        let port = if quality == Quality::Bad { WRONG_PORT + number } else { port };
+        let times = format!("every: 1s, timeout: {PROBE_TIMEOUT}, check_timeout: {number}s");
+        format!("{{name: {name}, port: {port}, {times}}}")
     };
     let lock = |name: &str| {
         if name == "app" && shape.has_default_lock {
@@ -182,7 +207,7 @@ fn text(shape: Shape, release: &Release, host: &HostName) -> String {
 
     let mut units = Vec::new();
     let mut commands = Vec::new();
-    let mut probes = vec![probe("app", port)];
+    let mut probes = vec![probe("app", port, release.probe)];
     let mut values = Vec::new();
     if shape.can_reload {
         units.push(format!("{{name: app{}}}", lock("app")));
@@ -191,7 +216,7 @@ fn text(shape: Shape, release: &Release, host: &HostName) -> String {
     }
     if shape.has_side {
         commands.push(command("side"));
-        probes.push(probe("side", 1));
+        probes.push(probe("side", 1, Version::FIRST));
         edges.push(edge("file[env]", "exec[side]", true));
         edges.push(edge("exec[side]", "probe[side]", false));
     }

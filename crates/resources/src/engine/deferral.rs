@@ -57,6 +57,18 @@ impl Engine {
         matches!(state, Some(State::Pending | State::Running)) || self.removed_runs.contains_key(id)
     }
 
+    /// Whether a resource is going to run, or has begun its run after the last one of `earlier`.
+    pub fn runs_after(&self, id: &ResourceId, earlier: &ResourceId) -> bool {
+        let (Some(own), Some(earlier)) = (self.position(id), self.position(earlier)) else {
+            return false;
+        };
+        match self.slots[own].derive() {
+            State::Pending => true,
+            State::Running => self.slots[own].since >= self.slots[earlier].since,
+            _ => false,
+        }
+    }
+
     /// Whether the resource is busy, or may get a refresh from one that is.
     pub fn is_unfinished(&self, id: &ResourceId) -> bool {
         self.position(id).is_some_and(|at| self.slots[at].gate == SuccessorGate::Waiting)

@@ -656,6 +656,7 @@ impl<'w> Assembler<'w> {
         if sink.errors == 0 {
             shadowed(&program.collect, &mut sink);
             readers::check(walk, &program, &mut sink);
+            super::gathered_files::check(&program, &mut sink);
             let shared = match passed.take().filter(|last| last.covers(kind::all(), &program)) {
                 Some(last) => last.shared,
                 None => checks::between(kind::all(), &program, &mut sink),

@@ -44,6 +44,7 @@ mod exports;
 mod exposure;
 mod fill;
 mod form;
+mod gathered_files;
 mod hosts;
 mod inherited;
 mod item_list;

@@ -3,10 +3,9 @@
 use std::collections::BTreeSet;
 
 use super::Checked;
-use crate::fleet::deploy::moves::{may_withdraw, stays};
+use crate::fleet::deploy::moves::stays;
 use crate::fleet::known::Known;
-use quorate_base::store::Store;
-use quorate_exchange::deploy::preview::Preview;
+use quorate_exchange::deploy::preview::{ExportMove, Preview};
 use quorate_exchange::exchange::site::rights::ExportRights;
 
 /// The exports that etcd is going to reject, as pairs of a host and a message.
@@ -31,21 +30,21 @@ impl Checked {
     /// Notes what becomes of the exports that offline hosts no longer declare. Returns warnings.
     pub(super) fn note_stranded(&mut self, preview: &Preview<'_>, known: &Known) -> String {
         let offline = known.hosts.iter().filter(|(_, host)| !host.online);
-        let stranded = preview.stranded(&BTreeSet::from_iter(offline.map(|(name, _)| name)));
+        let mut stranded = preview.stranded(&BTreeSet::from_iter(offline.map(|(name, _)| name)));
         self.moves = stranded.moves;
-        let why = "that host is offline, and no other takes the export over";
-        stranded.staying.iter().map(|export| stays(export, why)).collect()
-    }
 
-    /// Turns each move that this login may not make into a warning.
-    pub(super) async fn keep_permitted_moves(&mut self, store: &dyn Store) {
-        for one in std::mem::take(&mut self.moves) {
-            if may_withdraw(store, &one.old).await {
-                self.moves.push(one);
-            } else {
-                let why = "that host is offline, and this login may not withdraw the export";
-                self.warnings += &stays(&one.old, why);
+        // The voters read only the newest deploy, so it takes over the moves that are still open.
+        for open in known.deploys.newest().into_iter().flat_map(|(_, record)| &record.moves) {
+            let is_stranded = stranded.staying.contains(&open.old);
+            if is_stranded && preview.exported().any(|export| *export == open.new) {
+                stranded.staying.retain(|export| *export != open.old);
+                self.moves.push(open.clone());
             }
         }
+        let is_offline = |one: &&ExportMove| !known.hosts[&one.old.from].online;
+        self.offline_moves = self.moves.iter().filter(is_offline).cloned().collect();
+
+        let why = "that host is offline, and no other takes the export over";
+        stranded.staying.iter().map(|export| stays(export, why)).collect()
     }
 }

@@ -38,7 +38,7 @@ use quorate_base::ident::{HostName, ResourceId, shown_up_to};
 use quorate_base::spec::Fields;
 use quorate_base::store::Store;
 use quorate_exchange::deploy::collectors::Forecasts;
-use quorate_exchange::deploy::consent::Withdrawals;
+use quorate_exchange::deploy::consent::{Withdrawals, departure};
 use quorate_exchange::deploy::harm::{Harms, NewAccess};
 use quorate_exchange::deploy::preview::{
     self, ExportMove, HostChanges, HostPreview, Inputs, Preview, Programs, ResourceChange, Scene,
@@ -82,8 +82,10 @@ pub(crate) struct Checked {
     pub(crate) services: Vec<PlannedService>,
     /// The hosts that have collect rules afterwards.
     pub(crate) collectors: Forecasts,
-    /// The exports of offline hosts that the change withdraws.
+    /// The exports that a new deploy moves to another host, and those of them that only the voters
+    /// can withdraw.
     pub(crate) moves: Vec<ExportMove>,
+    pub(crate) offline_moves: Vec<ExportMove>,
     /// The deploys whose files are damaged.
     pub(crate) damaged: BTreeSet<u64>,
     /// The largest number of resources that one host may undo, as far as the sites tell.
@@ -118,36 +120,51 @@ pub(crate) struct Checked {
     pub(crate) unanswered: BTreeMap<HostName, String>,
     /// The resources whose undo may bring back an older rule, on the hosts without an answer.
     pub(crate) doubtful: BTreeMap<HostName, Vec<ResourceId>>,
-    /// The hosts on which a service may restart. Filled only if a restart would have to wait.
-    restarting: BTreeSet<HostName>,
+    /// The hosts and locks of the services that may restart. Filled only if one would have to wait.
+    restarting: BTreeSet<(HostName, String)>,
     inputs: Inputs,
 }
 
 impl Checked {
     /// Says for whom the changed hosts would have to wait.
     pub(crate) fn turn_warnings(&self, known: &Known) -> String {
-        let waits = expected_waits(&known.hosts, &self.services, &self.restarting);
+        let restarts = |host: &HostName, lock: &str| {
+            self.restarting.contains(&(host.clone(), lock.to_owned()))
+        };
+        let waits = expected_waits(&known.hosts, &self.services, restarts);
         waits.iter().map(|wait| format!("warning: {wait}\n")).collect()
     }
 
     fn note_services(&mut self, preview: &Preview<'_>, known: &Known) {
         self.services = preview.planned_services();
-        let all = BTreeSet::from_iter(self.hosts.iter().cloned());
+        self.note_departures(known);
+
         // Comparing the graphs takes long, and seldom matters.
-        if expected_waits(&known.hosts, &self.services, &all).is_empty() {
+        if expected_waits(&known.hosts, &self.services, |_, _| true).is_empty() {
             return;
         }
-        for host in all {
-            let own = self.services.iter().filter(|it| it.hosts.contains(host.as_str()));
-            let own = BTreeSet::from_iter(own.flat_map(|service| &service.resources));
-            let restarts = |change: &ResourceChange| {
-                change.id.kind() == "pkg" || own.contains(&change.id.to_string())
-            };
-            let waits = known.hosts[&host].turns().is_some_and(|report| report.is_waiting);
-            if !own.is_empty()
-                && (waits || preview.changes(&host).is_ok_and(|it| it.changes.iter().any(restarts)))
-            {
-                self.restarting.insert(host);
+        for host in &self.hosts {
+            let waits = known.hosts[host].turns().is_some_and(|report| report.is_waiting);
+            let changes = LazyCell::new(|| preview.changes(host).unwrap_or_default().changes);
+            for service in self.services.iter().filter(|it| it.hosts.contains(host.as_str())) {
+                let restarts = |change: &ResourceChange| {
+                    change.id.kind() == "pkg" || service.resources.contains(&change.id.to_string())
+                };
+                if waits || changes.iter().any(restarts) {
+                    self.restarting.insert((host.clone(), service.lock.clone()));
+                }
+            }
+        }
+    }
+
+    /// Tells each host that loses a service whether other hosts go on with it.
+    fn note_departures(&mut self, known: &Known) {
+        for host in &self.hosts {
+            for own in known.hosts[host].turns().into_iter().flat_map(|report| &report.services) {
+                let planned = self.services.iter().find(|service| service.lock == own.lock);
+                if planned.is_none_or(|service| !service.hosts.contains(host.as_str())) {
+                    self.withdrawals.insert(departure(host, &own.lock), planned.is_some());
+                }
             }
         }
     }
@@ -289,7 +306,6 @@ pub(crate) async fn check(
     let mut checked = compare(known, &change, &switches, &deploys);
     checked.warnings.insert_str(0, &unreadable);
     checked.warn_about_consent();
-    checked.keep_permitted_moves(store).await;
     checked.note_returning_access(store, known, &switches).await?;
     if let Some((_, source)) = change.new {
         checked.note_reverted_commits(store, known, source, &change, &switches).await?;

@@ -1,10 +1,12 @@
-//! Finds the exports that a deploy takes from offline hosts, which cannot withdraw them.
+//! Finds the exports that a deploy moves to another host. An offline host cannot withdraw its own.
 //!
-//! Only a clear move lets the deploy withdraw such an export. A host may also lose it by a typo,
+//! Only a clear move lets the voters withdraw such an export. A host may also lose it by a typo,
 //! and while that host is offline, nothing could publish a permanent export again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
 
 use super::{Preview, Programs, this_host};
 use crate::desired;
@@ -13,18 +15,35 @@ use crate::exchange::{Address, ExportTopic};
 use quorate_base::ident::HostName;
 use quorate_resources::graph::Program;
 
-/// An export that passes from an offline host to another host.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// An export that passes from one host to another. Once the new one is published, the voters
+/// withdraw the old one if its host is offline.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(into = "[String; 2]", try_from = "[String; 2]")]
 pub struct ExportMove {
     pub old: Address,
     pub new: Address,
 }
 
-/// The published exports that offline hosts no longer declare after a deploy.
+impl From<ExportMove> for [String; 2] {
+    fn from(ExportMove { old, new }: ExportMove) -> Self {
+        [old, new].map(|address| address.path())
+    }
+}
+
+impl TryFrom<[String; 2]> for ExportMove {
+    type Error = &'static str;
+
+    fn try_from([old, new]: [String; 2]) -> Result<Self, Self::Error> {
+        let read = |path: &str| Address::from_path(path).ok_or("the path of an export is invalid");
+        Ok(ExportMove { old: read(&old)?, new: read(&new)? })
+    }
+}
+
+/// The published exports that their hosts no longer declare after a deploy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StrandedExports {
     pub moves: Vec<ExportMove>,
-    /// The others, unless they expire with their host's session.
+    /// The others of offline hosts, unless they expire with their host's session.
     pub staying: Vec<Address>,
 }
 
@@ -33,6 +52,8 @@ pub struct StrandedExports {
 struct Handover {
     /// The lifetime is unknown if an earlier deploy has dropped the export.
     lost: Vec<(Address, Option<Life>)>,
+    /// A host that has just died still counts as online.
+    lost_online: Vec<Address>,
     gained: Vec<Address>,
     /// Whether an online host declares such an export after the deploy.
     has_successor: bool,
@@ -41,25 +62,30 @@ struct Handover {
 impl Preview<'_> {
     pub fn stranded(&self, offline: &BTreeSet<&HostName>) -> StrandedExports {
         let mut stranded = StrandedExports::default();
-        let stored = self.scene.exports.iter().map(|export| &export.address);
-        let stored = BTreeSet::from_iter(stored.filter(|address| offline.contains(&address.from)));
-        if stored.is_empty() {
+        let remaining = BTreeSet::from_iter(self.after.iter().map(|export| &export.address));
+        let mut leaving: BTreeMap<&HostName, Vec<&Address>> = BTreeMap::new();
+        for export in self.scene.exports.iter() {
+            if !remaining.contains(&export.address) {
+                leaving.entry(&export.address.from).or_default().push(&export.address);
+            }
+        }
+        if leaving.is_empty() {
             return stranded;
         }
 
         let mut handovers: BTreeMap<(ExportTopic, String), Handover> = BTreeMap::new();
         for (host, Programs { before, after }) in &self.scene.hosts {
             let (old, new) = (self.declared(host, before), self.declared(host, after));
-            if offline.contains(host) {
-                let own = stored.iter().filter(|address| address.from == *host);
-                for &address in own.filter(|address| !new.contains_key(address)) {
-                    let key = (address.slot(), address.name.clone());
-                    let lost = (address.clone(), old.get(address).copied());
-                    handovers.entry(key).or_default().lost.push(lost);
+            let own = leaving.get(host).into_iter().flatten();
+            for &address in own.filter(|address| !new.contains_key(address)) {
+                let handover = handovers.entry((address.slot(), address.name.clone())).or_default();
+                if offline.contains(host) {
+                    handover.lost.push((address.clone(), old.get(address).copied()));
+                } else if old.contains_key(address) {
+                    handover.lost_online.push(address.clone());
                 }
-                continue;
             }
-            for address in new.into_keys() {
+            for address in new.into_keys().filter(|_| !offline.contains(host)) {
                 let handover = handovers.entry((address.slot(), address.name.clone())).or_default();
                 handover.has_successor = true;
                 if !old.contains_key(&address) {
@@ -68,11 +94,11 @@ impl Preview<'_> {
             }
         }
 
-        for Handover { lost, gained, has_successor } in handovers.into_values() {
+        for Handover { lost, lost_online, gained, has_successor } in handovers.into_values() {
             // With fewer successors, it is unclear which of the exports has moved.
             if lost.len() <= gained.len() {
-                let pairs = lost.into_iter().zip(gained);
-                stranded.moves.extend(pairs.map(|((old, _), new)| ExportMove { old, new }));
+                let all = lost.into_iter().map(|(old, _)| old).chain(lost_online);
+                stranded.moves.extend(all.zip(gained).map(|(old, new)| ExportMove { old, new }));
                 continue;
             }
             // A preview does not know all exports, such as those of a Puppet catalog. So one that

@@ -1,5 +1,5 @@
 //! Finds what a deploy means for the services of the hosts: which of them move, how long their
-//! probes may take, and which locks and guards cannot do their job.
+//! probes may take, and which locks cannot do their job.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use crate::exchange::{Address, Export};
 use crate::gate::backends;
 use crate::turns::{Neighbours, PlannedService, min_up, service_locks};
 use quorate_base::diag::Diagnostic;
-use quorate_base::ident::{HostName, ResourceId, counted, shown};
+use quorate_base::ident::{HostName, ResourceId, shown};
 use quorate_resources::graph::{self, Program, ResourceSpec};
 use quorate_resources::kind::{probe_timeout, restart_lock, str_field};
 use quorate_template::FullRule;
@@ -168,9 +168,8 @@ impl Preview<'_> {
         all
     }
 
-    /// The warnings about guards that let no backend drain, and about locks that order nothing.
+    /// The warnings about locks that order nothing.
     pub fn turn_traps(&self) -> Vec<(HostName, Diagnostic)> {
-        let mut backends = BTreeSet::new();
         let mut locks: BTreeMap<&ResourceId, Vec<(&HostName, &ResourceSpec)>> = BTreeMap::new();
         for (host, programs) in &self.scene.hosts {
             let me = this_host(&self.scene.site, host);
@@ -178,7 +177,6 @@ impl Preview<'_> {
             for spec in resources.filter(|spec| lock_of(spec).is_some() && spec.exists_on(&me)) {
                 locks.entry(&spec.id).or_default().push((host, spec));
             }
-            backends.extend(backends::addresses(&programs.after, &me));
         }
 
         let mut warnings = Vec::new();
@@ -188,49 +186,6 @@ impl Preview<'_> {
                 let (host, spec) = holders[0];
                 warnings.push((host.clone(), unshared_lock(spec, holders.len())));
             }
-        }
-        if !backends.is_empty() {
-            for host in self.scene.hosts.keys() {
-                let found = self.guards_without_room(host, &backends);
-                warnings.extend(found.into_iter().map(|warning| (host.clone(), warning)));
-            }
-        }
-        warnings
-    }
-
-    fn guards_without_room(
-        &self,
-        host: &HostName,
-        backends: &BTreeSet<Address>,
-    ) -> Vec<Diagnostic> {
-        let program = &self.scene.hosts[host].after;
-        let has_guard = |rule: &FullRule| rule.expect.min > 1 || rule.expect.max_drop.is_some();
-        let rules = self.rules_with(host, program, has_guard);
-        if rules.is_empty() {
-            return Vec::new();
-        }
-        let selected = self.selection(host, program, &self.after);
-
-        let mut warnings = Vec::new();
-        for rule in rules {
-            // A single backend cannot restart without an outage anyway.
-            let Some(exports) = selected.get(&rule.id).filter(|all| all.len() > 1) else {
-                continue;
-            };
-            let count = exports.len();
-            let (key, change) = match rule.expect.max_drop {
-                _ if !exports.iter().any(|export| backends.contains(export)) => continue,
-                _ if rule.expect.min == count => ("min", "lower"),
-                Some(percent) if count * usize::from(percent) < 100 => ("max_drop", "raise"),
-                _ => continue,
-            };
-            let message = format!(
-                "the `{key}` of {} lets none of its {} leave, so each drain fails",
-                rule.mention(),
-                counted(count, "export")
-            );
-            let help = format!("{change} `{key}`, or add a backend");
-            warnings.push(Diagnostic::warning(rule.span, message).with_help(help));
         }
         warnings
     }

@@ -402,7 +402,7 @@ impl BackwardRollout {
     pub(super) fn note_hosts(&mut self, context: &mut RolloutContext, step: &StepResult) {
         // A host that is not ready in time delays no later step.
         for (host, state) in &step.states {
-            if matches!(state, HostState::Busy(_)) {
+            if matches!(state, HostState::Busy(_) | HostState::Blocked(_)) {
                 self.expected.not_awaited.insert(host.clone());
             }
         }

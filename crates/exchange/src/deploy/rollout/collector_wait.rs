@@ -54,6 +54,20 @@ impl CollectorHistory {
         CollectorHistory { plan, tolerated, ..CollectorHistory::default() }
     }
 
+    /// Tolerates the failures in the last reports, and leaves the holds to the verdict.
+    pub(super) fn from_reports(hosts: &KnownHosts) -> Self {
+        let mut tolerated = BTreeMap::new();
+        for (name, host) in hosts {
+            let mut ack = Ack { held: usize::MAX, ..Ack::default() };
+            if let Some(status) = host.status() {
+                ack.failures = status.failures;
+                ack.failed.clone_from(&status.failed);
+            }
+            tolerated.insert(name.clone(), ack);
+        }
+        CollectorHistory { tolerated, ..CollectorHistory::default() }
+    }
+
     /// Also tolerates what the hosts have answered to a survey.
     pub(super) fn note_survey(&mut self, survey: &CollectorWait) {
         for (name, host) in &survey.hosts {

@@ -11,6 +11,7 @@ use crate::deploy::collectors::Forecasts;
 use crate::deploy::consent::{PreviewRecord, Withdrawals};
 use crate::deploy::harm::Harms;
 use crate::deploy::health::BrokenTarget;
+use crate::deploy::preview::ExportMove;
 use crate::deploy::shifts::ServiceShifts;
 use crate::deploy::{Changes, DeployRecord, Deploys};
 use crate::exchange::Exports;
@@ -150,6 +151,7 @@ pub struct RolloutPrediction {
     /// The largest number of resources that one host may undo.
     pub most_undone: usize,
     pub withdrawals: Withdrawals,
+    pub moves: Vec<ExportMove>,
     pub harms: Harms,
 }
 
@@ -206,7 +208,6 @@ pub enum RolloutProgress {
         hosts: Vec<String>,
         reason: Option<String>,
     },
-    WaitingForPausedHost(HostName, Pause),
     WaitingForCollectors {
         hosts: Vec<String>,
         is_delayed_by_rule: bool,

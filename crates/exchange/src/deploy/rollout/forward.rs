@@ -70,6 +70,13 @@ impl ForwardRollout {
         !self.stages.is_empty()
     }
 
+    /// Without steps, the hosts of a deploy for all have the same exports when they have converged.
+    /// Only the withdrawal of a moved export comes later.
+    pub(super) fn awaits_collectors(&self, context: &RolloutContext) -> bool {
+        let has_later_effects = self.request.record.on.is_some() || !self.plan.moves.is_empty();
+        self.has_steps() || (has_later_effects && !context.settings.wait.is_zero())
+    }
+
     pub(super) fn healthy_for(&self) -> Option<Duration> {
         self.request.healthy_for
     }
@@ -176,6 +183,7 @@ impl ForwardRollout {
         self.seen = seen;
         self.seen.withdrawals.append(&mut self.plan.withdrawals);
         if context.settings.steps.is_empty() {
+            self.collectors = CollectorHistory::from_reports(&context.cluster.hosts);
             return Ok(None);
         }
         let begun = self.begun(&context.cluster).map(|(_, record)| record.clone());
@@ -353,6 +361,9 @@ impl ForwardRollout {
         let record = &mut upload.record;
         record.allow_undo = self.request.allow_undo.max(record.allow_undo);
         record.undocmds.get_or_insert_default().merge(&self.seen);
+        if !self.plan.moves.is_empty() {
+            record.moves.clone_from(&self.plan.moves);
+        }
         record.return_after = self.request.return_after_seconds.or(record.return_after);
         (record.step, record.steps) = self.position().unzip();
         let order = given_order(&context.settings.steps);
@@ -423,7 +434,7 @@ impl ForwardRollout {
     ) -> CollectorWait {
         let earlier = context.cluster.deploys.get(self.id);
         let had_deploy = |host| earlier.is_some_and(|record| record.is_for(host));
-        let is_repeated = self.at == 0 && step.states.keys().any(had_deploy);
+        let is_repeated = self.has_steps() && self.at == 0 && step.states.keys().any(had_deploy);
         let finished = FinishedStep {
             before: (!is_repeated).then_some(&context.cluster.exports),
             hosts: &step.states,

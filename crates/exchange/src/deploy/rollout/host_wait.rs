@@ -11,8 +11,8 @@ use super::{
     Expectation, HostStates, KnownHosts, RolloutEffect, RolloutEvent, RolloutProgress,
     RolloutSettings, TimeLimit, rules,
 };
-use crate::deploy::Deploys;
 use crate::deploy::progress::{self, HostState, KnownHost};
+use crate::deploy::{Deploys, verdict};
 use crate::exchange::acks::Absence;
 use crate::turns::TurnReport;
 use quorate_base::ident::HostName;
@@ -24,8 +24,10 @@ const LONG_WAIT: Duration = Duration::from_secs(15);
 /// How long to wait for the first report of an agent. An agent with `--noop` never reports.
 const SILENCE_LIMIT: Duration = Duration::from_secs(5);
 
-/// How long a host on which the change has failed gets to report its failed resources.
+/// How long the hosts get after the first failure, so that the command can name all that have it.
 const FAILURE_REPORT_LIMIT: Duration = Duration::from_secs(3);
+/// How long all remaining hosts must be blocked. Their reports do not arrive at the same moment.
+const BLOCKAGE_DELAY: Duration = Duration::from_secs(2);
 
 /// How often the turns of one host can start the time limit again. A host that restarts all the
 /// time must not keep the command waiting.
@@ -95,6 +97,9 @@ pub(super) struct HostWait {
     /// The hosts before the step.
     before: KnownHosts,
     hosts: KnownHosts,
+    /// All hosts of the cluster, and those of them that were online before the step.
+    cluster: KnownHosts,
+    were_online: BTreeSet<HostName>,
     deploys: Deploys,
     clock: WaitClock,
     /// How many turns each host has finished, and how many of them have started the limit again.
@@ -102,10 +107,13 @@ pub(super) struct HostWait {
     doubt: Option<Doubt>,
     /// When a host has first reported that the deploy's change is stopped.
     stopped_at: Option<Duration>,
+    /// When the deploy has first caused a failure.
+    failed_at: Option<Duration>,
+    /// Since when only blocked hosts are left.
+    blocked_since: Option<Duration>,
     /// The hosts that have not finished.
     pending: Vec<String>,
     last_report: Option<(Vec<String>, Option<String>)>,
-    named_as_paused: BTreeSet<HostName>,
     pub(super) expected: Expectation,
     pub(super) states: HostStates,
 }
@@ -123,20 +131,26 @@ impl HostWait {
         for (name, host) in &before {
             turns.extend(host.turns().map(|report| (name.clone(), (report.finished, 0))));
         }
+        let cluster = before.clone();
+        let online = before.iter().filter(|(_, host)| host.online);
+        let were_online = online.map(|(name, _)| name.clone()).collect();
         before.retain(|name, _| awaited.contains(name));
         context.effects.push(RolloutEffect::Watch(before.clone()));
         HostWait {
             awaited,
             hosts: before.clone(),
             before,
+            cluster,
+            were_online,
             deploys,
             clock: WaitClock::new(context.now, context.settings.wait),
             turns,
             doubt: None,
             stopped_at: None,
+            failed_at: None,
+            blocked_since: None,
             pending: Vec::new(),
             last_report: None,
-            named_as_paused: BTreeSet::new(),
             expected,
             states: HostStates::new(),
         }
@@ -154,6 +168,7 @@ impl HostWait {
             }
             RolloutEvent::Hosts(mut changed) => {
                 self.note_turns(context, &changed);
+                self.cluster.extend(changed.clone());
                 changed.retain(|name, _| self.awaited.contains(name));
                 self.hosts.extend(changed);
             }
@@ -193,6 +208,35 @@ impl HostWait {
             }
         }
         waiting
+    }
+
+    /// The hosts that cannot go on until a person acts.
+    fn blocked_hosts(&self) -> BTreeSet<HostName> {
+        let mut blocked = verdict::blocked_hosts(&self.states, &self.cluster);
+        blocked.retain(|name| {
+            let host = &self.cluster[name];
+            // An earlier report says nothing about this deploy, but a paused host takes none.
+            let has_deploy = host.runs() == self.deploys.of_host(name).map(|(id, _)| id);
+            let is_current = has_deploy
+                || host.absence() == Some(Absence::Paused)
+                || host.status() != self.before.get(name).and_then(KnownHost::status);
+
+            // An agent that has gone offline meanwhile may only be restarting.
+            let has_left = |other: &&HostName| !self.cluster[*other].online;
+            let mut absent = self.were_online.iter().filter(has_left);
+            let is_awaited = |other: &HostName| {
+                host.turns().is_some_and(|turns| turns.awaits.contains(other.as_str()))
+            };
+            is_current && !absent.any(is_awaited)
+        });
+        blocked
+    }
+
+    /// The states at the end of the wait.
+    pub(super) fn final_states(&self) -> HostStates {
+        let mut states = self.states.clone();
+        verdict::mark_blocked(&mut states, &self.blocked_hosts(), &self.cluster);
+        states
     }
 
     /// A host of a later step, without which a waiting host cannot get its turn.
@@ -235,12 +279,17 @@ impl HostWait {
         let is_early = self.clock.elapsed(context.now) < SILENCE_LIMIT;
         let mut hosts = rules::awaited(&self.states, &self.expected, is_early);
 
-        // A stopped change fails its step, whatever the other hosts still do.
-        if let Some(since) = self.stopped_at.filter(|_| !context.settings.steps.is_empty()) {
-            let stopping = self.hosts.iter().filter(|(_, host)| self.expected.is_stopped_by(host));
-            let stopping = BTreeSet::from_iter(stopping.map(|(name, _)| name.as_str()));
-            let has_time = context.now < since + FAILURE_REPORT_LIMIT;
-            hosts.retain(|name| has_time && stopping.contains(name));
+        // A host that has reported a failure early may have more to say.
+        for (name, state) in &self.states {
+            let is_running = self.hosts[name].record.as_ref().is_some_and(|it| !it.converged);
+            if matches!(state, HostState::Failed { .. }) && is_running {
+                hosts.push(name.as_str());
+            }
+        }
+
+        // The outcome is known, whatever the other hosts still do.
+        if self.failed_at.is_some_and(|since| since + FAILURE_REPORT_LIMIT <= context.now) {
+            hosts.clear();
         }
 
         // Time does not help those who wait for a failed host, or for one of a later step.
@@ -265,12 +314,36 @@ impl HostWait {
         if self.hosts.values().any(|host| self.expected.is_stopped_by(host)) {
             self.stopped_at.get_or_insert(context.now);
         }
+        let has_failed = self.stopped_at.is_some() || self.has_new_failure();
+        self.failed_at = has_failed.then(|| self.failed_at.unwrap_or(context.now));
         if self.hosts.values().any(KnownHost::lacks_digest) && self.pending(context).is_empty() {
             self.doubt = Some(Doubt::UnseenExports);
             context.effects.push(RolloutEffect::ReadDigest);
             return false;
         }
         self.decide(context)
+    }
+
+    /// Whether a host has a failure that it lacked before the step. A rollback waits despite one.
+    fn has_new_failure(&self) -> bool {
+        let is_new = |(name, state): (&HostName, &HostState)| match state {
+            HostState::Failed { names, .. } if !self.expected.excuses(name, state) => {
+                let old = self.before.get(name).and_then(KnownHost::status);
+                names.iter().any(|failed| old.is_none_or(|old| !old.failed.contains(failed)))
+            }
+            HostState::Rejected { .. } => true,
+            _ => false,
+        };
+        self.expected.deploy.is_some() && self.states.iter().any(is_new)
+    }
+
+    /// Whether all pending hosts have been blocked for long enough.
+    fn is_blocked(&mut self, now: Duration) -> bool {
+        let blocked = self.blocked_hosts();
+        let blocked = BTreeSet::from_iter(blocked.iter().map(HostName::as_str));
+        let are_all_blocked = self.pending.iter().all(|name| blocked.contains(name.as_str()));
+        self.blocked_since = are_all_blocked.then(|| self.blocked_since.unwrap_or(now));
+        self.blocked_since.is_some_and(|since| since + BLOCKAGE_DELAY <= now)
     }
 
     fn decide(&mut self, context: &mut RolloutContext) -> bool {
@@ -285,7 +358,7 @@ impl HostWait {
         };
 
         self.pending = self.pending(context);
-        if !self.pending.is_empty() {
+        if !self.pending.is_empty() && !self.is_blocked(context.now) {
             context.effects.push(self.clock.wake_up());
             return false;
         }
@@ -299,7 +372,7 @@ impl HostWait {
 
     fn give_up(&mut self, context: &mut RolloutContext) -> bool {
         let limit = self.clock.limit.limit();
-        let is_busy = self.states.values().any(|state| matches!(state, HostState::Busy(_)));
+        let is_busy = self.final_states().values().any(|state| matches!(state, HostState::Busy(_)));
         if is_busy && limit >= LONG_WAIT {
             context.report(RolloutProgress::WaitEnded(limit));
         }
@@ -352,15 +425,6 @@ impl HostWait {
     }
 
     fn report_pending(&mut self, context: &mut RolloutContext) {
-        for (name, host) in &self.hosts {
-            if let Some(pause) = host.status().and_then(|status| status.paused.as_ref())
-                && self.pending.contains(&name.to_string())
-                && self.named_as_paused.insert(name.clone())
-            {
-                context.report(RolloutProgress::WaitingForPausedHost(name.clone(), pause.clone()));
-            }
-        }
-
         let elapsed = self.clock.elapsed(context.now);
         if elapsed < context.settings.quiet_time {
             return;

@@ -443,7 +443,12 @@ impl RolloutMachine {
         self.step.waiting = wait.waiting_hosts();
         self.step.needed = wait.needed_host();
         self.step.stopped_by = wait.stopped_by();
-        self.step.states = wait.states;
+        self.step.states = wait.final_states();
+        for (host, state) in &self.step.states {
+            if matches!(state, HostState::Blocked(_)) && !wait.expected.excuses(host, state) {
+                self.step.waiting.insert(host.clone());
+            }
+        }
         self.step.expected = wait.expected;
     }
 
@@ -471,9 +476,9 @@ impl RolloutMachine {
         self.note_collectors(wait)
     }
 
-    /// A deploy must not go on without the collecting hosts, but a rollback must.
+    /// A deploy must not take a further step without the collecting hosts, but a rollback must.
     fn miss_collectors(&mut self, why: String) -> Transition {
-        if let Direction::Forward(_) = self.direction {
+        if matches!(&self.direction, Direction::Forward(forward) if forward.has_steps()) {
             return Err(StopCause::Failed(why));
         }
         self.context.report(RolloutProgress::CollectorsNotAsked(why));
@@ -536,8 +541,10 @@ impl RolloutMachine {
 
     /// Begins the next part that the current step needs.
     fn go_on_after(&mut self, part: StepPart) -> Transition {
-        let (has_steps, healthy_for) = match &self.direction {
-            Direction::Forward(forward) => (forward.has_steps(), forward.healthy_for()),
+        let (awaits_collectors, healthy_for) = match &self.direction {
+            Direction::Forward(forward) => {
+                (forward.awaits_collectors(&self.context), forward.healthy_for())
+            }
             Direction::Backward(backward) => (backward.has_steps(), None),
         };
         match (part, healthy_for) {
@@ -546,7 +553,7 @@ impl RolloutMachine {
                 Ok(self.ask(read, Phase::NotingFailures))
             }
             _ if self.has_step_failed() => self.end_step(),
-            (StepPart::Hosts, _) if has_steps => {
+            (StepPart::Hosts, _) if awaits_collectors => {
                 Ok(self.ask(RolloutEffect::ReadCluster, Phase::ReadingExports))
             }
             (_, Some(time)) => Ok(self.watch_health(time)),

@@ -3,10 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::{CollectorOutcomes, Expectation, HostStates, rules};
+use super::{CollectorOutcomes, Expectation, HostStates, KnownHosts, rules};
 use crate::deploy::collectors::Outcome;
 use crate::deploy::health::BrokenTarget;
-use crate::deploy::{Refused, RollbackRefused, StepError};
+use crate::deploy::progress::HostState;
+use crate::deploy::verdict::DeployVerdict;
+use crate::deploy::{Deploys, Refused, RollbackRefused, StepError};
 use quorate_base::ident::HostName;
 
 #[derive(Clone, Debug)]
@@ -30,7 +32,7 @@ pub enum RolloutOutcome {
 pub struct StepResult {
     pub states: HostStates,
     pub expected: Expectation,
-    /// The busy hosts that only wait for their turn, and a host of a later step that they wait for.
+    /// The hosts that only wait for their turn or for a person, and a host of a later step that they wait for.
     pub waiting: BTreeSet<HostName>,
     pub needed: Option<HostName>,
     /// The host on which an earlier change has failed, if the waiting hosts want that change.
@@ -45,8 +47,8 @@ pub struct StepResult {
 }
 
 impl StepResult {
-    /// Whether the step is unfinished only because hosts wait for their turn. That says nothing
-    /// against the deploy.
+    /// Whether the step is unfinished only because of the waiting hosts. That says nothing against
+    /// the deploy.
     pub(super) fn only_waits(&self, id: u64) -> bool {
         let mut others = self.clone();
         others.states.retain(|host, _| !self.waiting.contains(host));
@@ -73,6 +75,30 @@ pub struct DeployResult {
 impl DeployResult {
     pub fn has_failed(&self) -> bool {
         self.last_step.fails_deploy(self.id)
+    }
+
+    /// `deploys` and `hosts` are those after the last step.
+    pub fn verdict(&self, deploys: &Deploys, hosts: &KnownHosts) -> DeployVerdict {
+        let step = &self.last_step;
+        let is_overtaken = |state: &HostState| matches!(state, HostState::Converged(runs, _) if *runs < Some(self.id));
+        if !step.stopping.is_empty() || step.states.values().any(is_overtaken) {
+            return DeployVerdict::Failed;
+        }
+
+        let mut states = step.states.clone();
+        states.retain(|host, state| !(state.has_failed() && step.expected.excuses(host, state)));
+        let mut verdict = match deploys.get(self.id) {
+            Some(record) => DeployVerdict::of(record, states.values(), hosts),
+            None => states.values().map(DeployVerdict::of_host).fold(DeployVerdict::Done, Ord::max),
+        };
+        for outcome in step.collectors.values() {
+            if matches!(outcome, Outcome::Late(_)) {
+                verdict = verdict.max(DeployVerdict::Unfinished);
+            } else if outcome.fails_step() {
+                verdict = DeployVerdict::Failed;
+            }
+        }
+        verdict
     }
 }
 
@@ -108,7 +134,7 @@ pub enum StopCause {
     NoSteps(StepError),
     /// There are steps, but no time to wait for them.
     StepsNeedWait,
-    /// These hosts have not got their turn in time, and nothing has failed.
+    /// These hosts are blocked, or have not got their turn in time. Nothing has failed.
     NoTurn(Vec<HostName>),
     /// The same, because they wait for a host that the operator's order puts after them.
     WrongOrder {

@@ -161,7 +161,7 @@ impl Expectation {
     /// Whether the state of a host is older than the rollout, and says nothing about its deploy.
     pub fn excuses(&self, host: &HostName, state: &HostState) -> bool {
         match state {
-            HostState::Busy(_) => self.not_awaited.contains(host),
+            HostState::Busy(_) | HostState::Blocked(_) => self.not_awaited.contains(host),
             HostState::Failed { count, names } => self.old_failures.get(host).is_some_and(|old| {
                 // A host names only its first failures.
                 let may_hide_new = names.len() >= FAILED_MAX && *count > old.count;

@@ -638,8 +638,8 @@ fn step_stores_no_harm_that_the_operator_has_not_seen() {
 #[test]
 fn wait_reports_each_change_once_and_ends_at_its_limit() {
     for (command, wanted) in [
-        ("deploy", "1 paused b, 1 a b, 15 a b with a reason, 20 end"),
-        ("deploy quiet", "1 paused b, 10 a b, 15 a b with a reason, 20 end"),
+        ("deploy", "1 a b, 15 a b with a reason, 20 end"),
+        ("deploy quiet", "10 a b, 15 a b with a reason, 20 end"),
         ("deploy no-wait", ""),
     ] {
         let mut model = Model::new("a:hangs b:paused c");
@@ -648,7 +648,6 @@ fn wait_reports_each_change_once_and_ends_at_its_limit() {
         let mut lines = Vec::new();
         for (time, progress) in model.reports {
             let text = match progress {
-                RolloutProgress::WaitingForPausedHost(host, _) => format!("paused {host}"),
                 RolloutProgress::WaitingForHosts { hosts, reason: None } => hosts.join(" "),
                 RolloutProgress::WaitingForHosts { hosts, .. } => {
                     hosts.join(" ") + " with a reason"

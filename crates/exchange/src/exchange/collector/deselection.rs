@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 use super::export::subject_of;
 use super::identity::is_named;
 use super::judgements::{Judgements, Verdict};
-use super::{Collector, Context, Rule, Rules};
+use super::{Collector, CompiledRule, Context, Rule, Rules};
 use crate::exchange::publish::plan;
 use crate::exchange::site::policy::Ruling;
 use crate::exchange::{Address, Content, Export, Site};
@@ -94,6 +94,23 @@ impl Selector for RuleSelector {
     }
 }
 
+/// Whether the `where` of a rule could hold for an export of which only the address is known.
+pub(super) fn may_select_missing(
+    rule: &CompiledRule,
+    address: &Address,
+    site: &Site,
+    me: &ThisHost,
+) -> bool {
+    let export = Export {
+        address: address.clone(),
+        content: Content::Unknown(String::new()),
+        revision: 0,
+        labels: BTreeMap::new(),
+        to: HostSelector::everybody(),
+    };
+    rule.filter.may_hold_for_missing(&subject_of(&export, &site.labels(&address.from)), me)
+}
+
 /// A rule with `gather` makes no resource of a single export.
 fn makes_resources(rule: &Rule) -> bool {
     !matches!(rule, Rule::Full(rule) if rule.gather.is_some())
@@ -142,18 +159,9 @@ impl RuleSelector {
     }
 
     fn may_select_missing(&self, address: Address) -> bool {
-        let labels = self.site.labels(&address.from);
-        let export = Export {
-            address,
-            content: Content::Unknown(String::new()),
-            revision: 0,
-            labels: BTreeMap::new(),
-            to: HostSelector::everybody(),
-        };
-        let subject = subject_of(&export, &labels);
-        self.rules_for(&export.address).any(|rule| match rule {
+        self.rules_for(&address).any(|rule| match rule {
             Rule::Mgmt(_) => true,
-            Rule::Full(rule) => rule.filter.may_hold_for_missing(&subject, &self.me),
+            Rule::Full(rule) => may_select_missing(rule, &address, &self.site, &self.me),
         })
     }
 

@@ -4,6 +4,7 @@
 //! It does not matter why the result has shrunk, so the guard also keeps exports that the rule no
 //! longer selects. But it never stands in the way of a revocation:
 //! - It keeps no export of a removed host, and none whose loss a person has confirmed.
+//! - It keeps no export that its host drains, as long as the rule finds another.
 //! - The policy and the export's `to` apply to the kept exports too, unless none would be left.
 //! - A rule that [grants access](grants_access) keeps no export that it has deselected.
 
@@ -266,8 +267,10 @@ impl Guard {
         found: &[Arc<Export>],
     ) -> bool {
         let is_revoked = |address: &Address| {
+            let is_drained = context.draining.contains(address) && !found.is_empty();
+            let may_leave = is_drained || context.is_drop_confirmed(&rule.id, address);
             context.site.is_decommissioned(&address.from)
-                || (!has_address(found, address) && context.is_drop_confirmed(&rule.id, address))
+                || (may_leave && !has_address(found, address))
         };
         let mut is_whole = true;
         let mut has_revoked = false;

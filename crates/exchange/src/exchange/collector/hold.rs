@@ -51,6 +51,8 @@ struct Hold {
     purged: BTreeSet<PathBuf>,
     /// See [`SavedGuard::former_names`].
     former_names: BTreeSet<String>,
+    /// See [`super::lists`].
+    members: BTreeSet<Address>,
     gathered: Gathered,
     /// The exports that a rule with `wait` is currently using. If the exports in the store change,
     /// the rule keeps using these old exports until the wait is over.
@@ -115,6 +117,10 @@ impl Holds {
 
     pub(super) fn purged_directories(&mut self, rule: &Arc<FullRule>) -> &mut BTreeSet<PathBuf> {
         &mut self.of(rule).purged
+    }
+
+    pub(super) fn members(&mut self, rule: &Arc<FullRule>) -> &mut BTreeSet<Address> {
+        &mut self.of(rule).members
     }
 
     pub(super) fn was_called(&self, rule: &str, former_name: &str) -> bool {
@@ -306,6 +312,7 @@ impl Hold {
             guard: Guard::resume(&saved),
             purged: saved.purged,
             former_names: saved.former_names,
+            members: saved.members,
             gathered: Gathered { hides_faults: saved.gathered.is_some(), exports: saved.gathered },
             settled: None,
         }
@@ -318,6 +325,9 @@ impl Hold {
             former_names: self.former_names.clone(),
             ..self.guard.to_save()
         };
+        if self.members.len() > 1 {
+            saved.members.clone_from(&self.members);
+        }
         if saved != SavedGuard::default() || self.rule.gone == Gone::Remove {
             saved.targets = targets(&self.rule);
         }

@@ -95,6 +95,12 @@ impl Leftover {
     }
 }
 
+/// Whether the entry of a selected export would stay after its withdrawal.
+pub(super) fn is_never_dropped(context: &Context<'_>, rule: &Rule, verdict: &Verdict) -> bool {
+    let leftover = verdict.candidate().and_then(|made| Leftover::of(context, rule, made));
+    leftover.is_some_and(|left| !left.is_below_purge)
+}
+
 impl Leftovers {
     pub(super) fn note(&mut self, context: &Context<'_>, withdrawn: &[Judged]) {
         for (export, verdicts) in withdrawn {

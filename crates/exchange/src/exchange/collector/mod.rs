@@ -12,6 +12,7 @@
 //! - removes resources that no host exports any more (`removal`)
 //! - adds the ordering and notification edges that the rules declare (`order`)
 //! - gives each rule its lasting place in the graph (`places`)
+//! - tells the exporting hosts who else is in each list (`lists`)
 //! - notes what the withdrawn exports leave behind (`kept`), and who had them (`former_rules`)
 //!
 //! The rules are checked in the order of the file, and the first rule that matches selects the
@@ -46,6 +47,7 @@ mod hold;
 mod identity;
 mod judgements;
 pub mod kept;
+mod lists;
 mod messages;
 mod mgmt_rule;
 mod occupied;
@@ -71,6 +73,7 @@ use self::former_rules::FormerRules;
 use self::hold::Holds;
 use self::judgements::{Judgements, Sorted, Verdict};
 use self::kept::Leftovers;
+pub use self::lists::CollectedList;
 use self::messages::Message;
 pub use self::messages::Problems;
 use self::mgmt_rule::MergedRule;
@@ -181,6 +184,10 @@ pub struct Collector {
     pub kept_templates: KeptTemplates,
     /// What people have withdrawn. The guards read its [confirmed drops](deselection).
     pub withdrawn: Arc<BTreeSet<String>>,
+    /// The exports that their hosts have withdrawn for a drain.
+    pub draining: BTreeSet<Address>,
+    /// The result of the last step for the exporting hosts.
+    pub lists: Vec<CollectedList>,
     local: Arc<LocalIndex>,
     /// Instructions for removing collected resources later, with one entry for each resource. The
     /// agent saved this list before it restarted. The collector applies an entry when no host
@@ -227,7 +234,7 @@ impl Collector {
 
         let program = self.program_here(input.program);
         let context = Context::new(now, &input, &program, &self.rules, &self.local);
-        let context = Context { withdrawn: &self.withdrawn, ..context };
+        let context = Context { withdrawn: &self.withdrawn, draining: &self.draining, ..context };
         let judge = |export: &Export| context.judge(export, &mut Trace::default());
         let (judged, mut replaced) = self.judgements.update(input.exports, judge);
         let present = (&*self.rules, &self.judgements);
@@ -243,6 +250,7 @@ impl Collector {
             context.collect(all, &self.kept_templates, &mut self.holds, &mut self.pending_removals);
         delays.iter_mut().for_each(|delay| delay.continue_from(&self.delays));
         self.delays = delays;
+        self.lists = lists::follow(&context, all, &mut self.holds);
         self.leftovers.may_purge = !collection.is_withheld;
 
         let resources = &collection.resources;
@@ -465,6 +473,8 @@ struct Context<'a> {
     awaited: &'a [AwaitedExport],
     /// See [`Collector::withdrawn`].
     withdrawn: &'a BTreeSet<String>,
+    /// See [`Collector::draining`].
+    draining: &'a BTreeSet<Address>,
     known: KnownExports,
     now: Duration,
 }
@@ -481,7 +491,7 @@ impl<'a> Context<'a> {
     ) -> Self {
         let Input { me, site, exports, applied, awaited, known, .. } = *input;
         static NOTHING: BTreeSet<String> = BTreeSet::new();
-        let withdrawn = &NOTHING;
+        static NO_EXPORTS: BTreeSet<Address> = BTreeSet::new();
         Context {
             me,
             site,
@@ -491,7 +501,8 @@ impl<'a> Context<'a> {
             exports,
             applied,
             awaited,
-            withdrawn,
+            withdrawn: &NOTHING,
+            draining: &NO_EXPORTS,
             known,
             now,
         }

@@ -38,6 +38,8 @@ pub(super) struct SavedGuard {
     pub(super) targets: Vec<String>,
     /// The earlier names of a rule with `gone: remove`. After a crash, its removals may have one.
     pub(super) former_names: BTreeSet<String>,
+    /// See [`super::lists`].
+    pub(super) members: BTreeSet<Address>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -66,6 +68,8 @@ struct GuardEntry {
     targets: Vec<String>,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     former_names: BTreeSet<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    members: Vec<SavedAddress>,
 }
 
 impl SavedGuards {
@@ -86,6 +90,7 @@ impl SavedGuards {
                 purged: guard.purged.clone(),
                 targets: guard.targets.clone(),
                 former_names: guard.former_names.clone(),
+                members: guard.members.iter().map(SavedAddress::of).collect(),
             };
             rules.insert(rule.to_string(), entry);
         }
@@ -120,6 +125,8 @@ impl SavedGuards {
                 Some(all) => Some(all.into_iter().map(SavedAddress::read).collect::<Option<_>>()?),
                 None => None,
             };
+            let members =
+                entry.members.into_iter().map(SavedAddress::read).collect::<Option<_>>()?;
             let GuardEntry { lowered_min, purged, targets, former_names, .. } = entry;
             let guard = SavedGuard {
                 drop,
@@ -130,6 +137,7 @@ impl SavedGuards {
                 purged,
                 targets,
                 former_names,
+                members,
             };
             rules.insert(rule.into(), guard);
         }
