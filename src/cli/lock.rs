@@ -28,8 +28,8 @@ Examples:
 A lock is listed only while a host holds it or waits for it. In the JSON output, each entry of \
 `locks` has the keys `lock`, `holder`, `waiting`, `reason` and `why`. The list `waiting` starts \
 with the host that is next. `reason` is `turn` while the holder takes its turn, `stopped` if a \
-change has failed, and `min-up` if another test holds a host back. `why` explains why the holder keeps the \
-lock or, if there is no holder, why the next host waits.";
+change has failed, and `min-up` if another test holds a host back. `why` explains why the holder \
+keeps the lock or, if there is no holder, why the next host waits.";
 
 const RELEASE_HELP: &str = "\
 Examples:
@@ -37,7 +37,8 @@ Examples:
   quorate lock release web2
 
 If HOST is waiting, because too few hosts are up, its drain fails, or its change has failed \
-elsewhere, this command lets it take one turn anyway. That can interrupt the service, or end its quorum.
+elsewhere, this command lets it take one turn anyway. That can interrupt the service, or end \
+its quorum.
 
 Otherwise, the command takes the lock away from HOST, and lets the other hosts try the changes \
 that have failed there, as far as `min_up` allows. HOST may have been removed. If a deploy has \

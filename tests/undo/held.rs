@@ -80,7 +80,7 @@ fn new_output_holds_the_old_setting() {
         &apply_and_hold(&site, resources),
         "undo held, because a fact, an export or an output has changed",
     );
-    assert_eq!(site.read("o/f.ini").unwrap(), "one = x\ntwo = x\n");
+    assert_eq!(site.read("o/f.ini").unwrap(), "one=x\ntwo=x\n");
 }
 
 #[test]

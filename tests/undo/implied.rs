@@ -17,9 +17,8 @@ fn code(said: &Said) -> String {
 }
 
 fn pages(prefix: &str) -> String {
-    format!(
-        "file: [{{name: 'DIR/o/{prefix}{{{{ item }}}}', content: x, for_each: '{{{{ range(11) | list }}}}'}}]"
-    )
+    let items = "'{{ range(11) | list }}'";
+    format!("file: [{{name: 'DIR/o/{prefix}{{{{ item }}}}', content: x, for_each: {items}}}]")
 }
 
 #[test]

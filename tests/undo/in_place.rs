@@ -152,7 +152,7 @@ fn failed_undo_is_retried_but_not_an_undocmd() {
     file.set_len(17 << 20).unwrap();
     let agent = start(&site, &removing(""));
     site.ask(&["undo", "--apply"]).exits(0);
-    agent.until(|status| status.converged && status.errors().len() == 2);
+    agent.until(|status| status.converged && status.errors().lines().count() == 2);
 
     file.set_len("ours\n".len() as u64).unwrap();
     wait_for("the retry", || content(&site).is_empty().then_some(()));

@@ -161,7 +161,8 @@ impl Agent {
         });
         planned.retain(Entry::is_waiting);
 
-        // An earlier run may have had nobody to ask. Other holds need a decision, as after a deploy.
+        // An earlier run may have had nobody to ask. Other holds need a decision, as after a
+        // deploy.
         for entry in &mut planned {
             if matches!(entry.fate, Fate::Held(Hold::TooMany | Hold::Unconfirmed)) {
                 entry.fate = Fate::Due(Reason::Gone);

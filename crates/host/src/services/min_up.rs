@@ -166,8 +166,8 @@ impl TrackedService {
                     && self.peer_states(host).is_some_and(are_present)))
     }
 
-    /// Whether a withdrawn host must not try a new change yet. Its probe may pass again in a moment,
-    /// and a bad change would then have taken the service below `min_up`.
+    /// Whether a withdrawn host must not try a new change yet. Its probe may pass again in a
+    /// moment, and a bad change would then have taken the service below `min_up`.
     pub(super) fn is_trial_in_doubt(&self, host: HostView<'_>) -> bool {
         let has_just_failed = self.condition(host) == Condition::Unhealthy
             && self.outages.doubt_ends.is_some()

@@ -349,9 +349,10 @@ impl Agent {
         let program =
             site::compile(shape, &deploy.release, &machine.name, *database, &self.templates);
         let mut graph = (*program.graph).clone();
-        // The site of a host that has left the group has a stand-in for the undo of `app`.
+        // The site of a host that has left the group has a stand-in for all undos. It is that
+        // of the file that both services read.
         if let Some(stand_in) = graph.vertices.remove(&ResourceId::new("noop", "undo")) {
-            let id = ResourceId::new(UNDO, shape.app());
+            let id = ResourceId::new(UNDO, "file[env]");
             graph.vertices.insert(id.clone(), Arc::new(Vertex { id, ..Vertex::clone(&stand_in) }));
             self.runs.iter_mut().for_each(|run| run.may_change = false);
         }

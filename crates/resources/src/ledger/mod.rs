@@ -189,8 +189,8 @@ pub trait Undo: Debug + Sync {
         None
     }
 
-    /// Whether a resource writes the text of its `new` fields in the place of that of its `old` ones.
-    /// Its last claim is then a new name for the same part.
+    /// Whether a resource writes the text of its `new` fields in the place of that of its `old`
+    /// ones. Its last claim is then a new name for the same part.
     fn rewrites(&self, _old: &Fields, _new: &Fields) -> bool {
         false
     }

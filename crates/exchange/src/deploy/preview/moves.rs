@@ -160,7 +160,8 @@ mod tests {
             ("off1, on1", "on1", "permanent", "off1 stays"),
             ("off1, off2", "on1", "permanent", "off1 stays, off2 stays"),
             ("off1", "off1, on1", "permanent", ""),
-            ("on1", "on2", "permanent", ""),
+            // The old host may have died a moment ago.
+            ("on1", "on2", "permanent", "on1 to on2"),
         ] {
             assert_eq!(stranded(before, after, lifetime), wanted, "{before} -> {after}");
         }

@@ -32,8 +32,9 @@ pub enum RolloutOutcome {
 pub struct StepResult {
     pub states: HostStates,
     pub expected: Expectation,
-    /// The hosts that only wait for their turn or for a person, and a host of a later step that they wait for.
+    /// The hosts that only wait for their turn or for a person.
     pub waiting: BTreeSet<HostName>,
+    /// A host of a later step that they wait for.
     pub needed: Option<HostName>,
     /// The host on which an earlier change has failed, if the waiting hosts want that change.
     pub stopped_by: Option<String>,
@@ -80,7 +81,10 @@ impl DeployResult {
     /// `deploys` and `hosts` are those after the last step.
     pub fn verdict(&self, deploys: &Deploys, hosts: &KnownHosts) -> DeployVerdict {
         let step = &self.last_step;
-        let is_overtaken = |state: &HostState| matches!(state, HostState::Converged(runs, _) if *runs < Some(self.id));
+        let is_overtaken = |state: &HostState| match state {
+            HostState::Converged(runs, _) => *runs < Some(self.id),
+            _ => false,
+        };
         if !step.stopping.is_empty() || step.states.values().any(is_overtaken) {
             return DeployVerdict::Failed;
         }

@@ -129,7 +129,8 @@ mod tests {
     use quorate_template::matching::ThisHost;
 
     const RULE: &str = "graph: g
-collect: [{rule: production, kind: value, gather: {kind: file, name: l, path: /l, content: x}}]";
+collect:
+- {rule: production, kind: value, gather: {kind: file, name: l, path: /srv/l, content: x}}";
 
     #[test]
     fn stored_member_stays_in_its_list_until_it_is_withdrawn() {

@@ -92,7 +92,7 @@ pub(super) fn finder(line: Option<&str>) -> Finder<'_> {
     Finder::new(line.and_then(KeyLine::parse).map_or("", |line| line.key))
 }
 
-/// Like [`plan`], but the `wanted` line takes the place of the keys with the `earlier` fingerprints.
+/// Like [`plan`], but the `wanted` line replaces the keys with the `earlier` fingerprints.
 pub(super) fn plan_in_place(old: &[u8], key: &str, wanted: &str, earlier: &[&str]) -> Option<Edit> {
     if earlier.is_empty() {
         return plan(old, key, Some(wanted));

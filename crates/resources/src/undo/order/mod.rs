@@ -2,7 +2,7 @@
 //!
 //! | File | Rule |
 //! |---|---|
-//! | `edits` | a judged edit replaces the old one in one write, and the undos of one file share theirs |
+//! | `edits` | an edit replaces the old one in one write, and one file's undos share theirs |
 //! | `way` | an old object that is in the way of a resource goes before it |
 //! | `sequence` | steps run against the order of their resources, and refresh what stays |
 //! | `waiting` | the old goes last, and a failure blocks only what it makes unsafe |

@@ -320,7 +320,7 @@ fn automatic_rollback_holds_an_old_sudo_rule_until_a_decision() {
 #[test]
 fn lockout_in_a_rollback_stays_held_until_it_is_confirmed() {
     let mut host = Host { entries: Entries::new(), ..Host::new() };
-    host.record(&ResourceId::new("file", "/root/.ssh/authorized_keys"));
+    host.record(&ResourceId::new("file", "/srv/authorized_keys"));
     host.roll_back();
     host.load();
     host.entry().fate = Fate::Held(Hold::Lockout);

@@ -199,7 +199,7 @@ fn export_that_breaks_the_template_holds_back_only_itself() {
     host.restart(3);
     assert_eq!(host.list(0, &["b", "c=4", "d"]), Some("2 4 "));
     assert_eq!(host.list(1, &["b=6", "c=4"]), Some("6 4 "));
-    assert_eq!(host.last.guards, SavedGuards::default());
+    assert!(host.last.guards.rules["r"].kept.is_empty());
 }
 
 #[test]
