@@ -361,7 +361,10 @@ impl Locker {
     /// Why the host does not have these locks. `None` if it has them.
     pub fn wait_for(&self, wish: &LockWish, offline: &BTreeSet<HostName>) -> Option<Wait> {
         let is_held = self.confirmed.as_ref().is_some_and(|own| self.fulfils(own, wish, offline));
-        if is_held && self.has_recorded(wish) {
+        // The answer to a write can overtake the watch, and only the watch shows who has answered
+        // the roll call.
+        let is_seen = self.stored().is_some_and(|held| wish.locks.is_subset(&held.locks));
+        if is_held && is_seen && self.has_recorded(wish) {
             return None;
         }
         if let Some(error) = self.error() {

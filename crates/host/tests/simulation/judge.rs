@@ -350,7 +350,8 @@ impl Judge {
                 let was_healthy = has_worked && self.working.of(name) > 3 && !is_excused;
                 let gate = agent.as_ref().map(|agent| agent.services.gate());
                 let mut owed = machine.state.owed_refreshes.iter();
-                let is_migrated = machine.migrated.contains(&machine.files["unit"]);
+                let is_migrated =
+                    machine.files.get("unit").is_some_and(|unit| machine.migrated.contains(unit));
                 // A service that is down anyway may restart with the files that it has.
                 if !was_healthy {
                     return Ok(());
