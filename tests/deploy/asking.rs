@@ -53,11 +53,11 @@ fn failure_is_retried_and_a_hand_edit_comes_back() {
 
 #[test]
 #[ignore = "needs etcd"]
-fn deploy_waits_for_a_paused_host() {
+fn paused_host_blocks_a_deploy_until_it_is_resumed() {
     let cluster = Cluster::before_second_deploy();
     run(&cluster, &["pause", "1h", "-m", "new disk", "--on", "h2"]).exits(0);
     until_says(&cluster, &["deploy", "status"], ": new disk");
-    cluster.deploy(&["--wait", "2"]).exits(6).says("waiting   for h2, which is paused by");
+    cluster.deploy(&[]).exits(6).says("h2        blocked: it is paused by");
     assert_eq!(cluster.file("h2", "motd").unwrap(), "one");
     cluster.plan(&["--live", "--on", "h2"]).exits(0).says("overwrites 1 existing file");
     run(&cluster, &["resume", "--on", "all"]).exits(0);

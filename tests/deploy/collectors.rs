@@ -139,8 +139,7 @@ fn earlier_failure_of_a_collector_fails_no_step() {
 fn continued_rollout_is_blamed_for_its_first_step() {
     let cluster = farm(SITE);
     hook(&cluster, "! grep p81 list");
-    cluster.deploy(&["--on", "h2"]).exits(0);
-    cluster.until("the reload fails", |all| all["h1"] == "failed");
+    cluster.deploy(&["--on", "h2"]).exits(6).says("exec[reload] failed");
     cluster.deploy(&STEPS).exits(6).says("deploy 2  rolled back");
     assert!(h3_was_spared(&cluster));
 }

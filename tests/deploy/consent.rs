@@ -182,11 +182,12 @@ fn rollback_over_several_deploys_holds_what_it_did_not_show() {
 
 #[test]
 #[ignore = "needs etcd"]
-fn failed_step_undoes_its_new_command_without_consent() {
+fn failed_step_holds_the_undocmd_of_its_new_command() {
     let cluster = pair();
     let failing = DATABASE.replace("}]", "}, {name: 'false'}]");
-    deploy(&cluster, "", &failing, &["--steps", "1,all"]).exits(6).says("undone: exec[db]");
-    assert!(!cluster.path("h1", "db").exists());
+    let said = deploy(&cluster, "", &failing, &["--steps", "1,all"]).exits(6);
+    said.says("held, because it needs your consent: exec[db]: run `undocmd`");
+    assert!(cluster.path("h1", "db").exists());
 }
 
 #[test]

@@ -9,6 +9,7 @@ use super::declared::PartRole;
 use super::gate::{Gate, Subject};
 use super::record::{ServiceRecord, TurnStage};
 use super::tracked::TrackedService;
+use super::turns::TurnEffect;
 use super::view::{HostView, RunState};
 use quorate_base::ident::{HostName, ResourceId};
 
@@ -50,18 +51,31 @@ impl TrackedService {
         self.keep_running(running, me);
     }
 
-    /// A service that leaves has nothing to prove after a maintenance.
-    pub(super) fn end_absence(&mut self, gate: &Gate) {
-        let is_away = gate.is_host_away() || gate.has_asked(&Subject::Maintenance);
-        if self.stage() == Some(TurnStage::Away) && !is_away {
-            self.record.turn = None;
-            self.is_revised = true;
+    /// A service that leaves has nothing to prove after a maintenance, or after a turn in which a
+    /// pause has kept its undos from running.
+    pub(super) fn end_absence(&mut self, gate: &mut Gate, host: HostView<'_>) -> Option<TurnEffect> {
+        let is_over = match self.stage()? {
+            TurnStage::Changing => self.are_undos_paused(host),
+            _ => !gate.is_host_away() && !gate.has_asked(&Subject::Maintenance),
+        };
+        if !is_over {
+            return None;
         }
+
+        gate.end(&self.subject());
+        self.record.turn = None;
+        self.is_revised = true;
+        Some(TurnEffect::Recheck { service: self.id.clone(), checks: Vec::new() })
+    }
+
+    fn are_undos_paused(&self, host: HostView<'_>) -> bool {
+        let mut states = self.service.parts.keys().map(|undo| host.run_state(undo));
+        host.held.is_paused() && states.any(|state| state == RunState::Postponed)
     }
 
     /// Whether its undos have run, or none of them would change anything.
     pub(super) fn has_left(&self, host: HostView<'_>) -> bool {
-        if !self.is_leaving {
+        if !self.is_leaving || self.are_undos_paused(host) {
             return false;
         }
         let mut states = self.service.parts.keys().map(|undo| host.run_state(undo));

@@ -147,14 +147,24 @@ impl TrackedService {
 
     /// Whether a turn can take nothing away from the service.
     pub(super) fn is_down_by_itself(&self, host: HostView<'_>) -> bool {
+        self.is_plainly_down(host) || self.seems_to_fail_alone(host)
+    }
+
+    /// Whether the host knows that without a look at the others.
+    fn is_plainly_down(&self, host: HostView<'_>) -> bool {
         if self.service.is_command {
             return self.service.min_up.is_none();
         }
         if !self.record.has_worked || self.service.stays_stopped || self.is_stopped(host) {
             return true;
         }
-        if !self.exports().is_empty() {
-            return self.is_withdrawn(host);
+        !self.exports().is_empty() && self.is_withdrawn(host)
+    }
+
+    /// Whether no other host explains a failing probe that may test the whole cluster.
+    fn seems_to_fail_alone(&self, host: HostView<'_>) -> bool {
+        if self.service.is_command || !self.exports().is_empty() {
+            return false;
         }
         // Two broken hosts must not wait for each other.
         let are_present =
@@ -194,7 +204,9 @@ impl TrackedService {
         silent: &BTreeSet<&HostName>,
         host: HostView<'_>,
     ) -> Option<TurnWait> {
-        if self.is_down_by_itself(host) {
+        // A host that has just died may be the cause of the failure.
+        let may_answer = silent.iter().any(|name| host.around.is_online(name) == Some(true));
+        if self.is_plainly_down(host) || (self.seems_to_fail_alone(host) && !may_answer) {
             return None;
         }
         let (Some(peers), Some(states)) = (self.peers(host), self.answered_states(silent, host))

@@ -83,7 +83,8 @@ impl<'a> TurnRules<'a> {
         while let Some(&member) = group.get(next) {
             for &other in &self.wanting {
                 let is_linked = || {
-                    member.waiting_parts(self.host).any(|part| other.needs_turn_for(part))
+                    member.waits_with(other, self.host)
+                        || other.waits_with(member, self.host)
                         || member.brings_along(other, self.host)
                         || other.brings_along(member, self.host)
                 };

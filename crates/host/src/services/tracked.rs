@@ -386,6 +386,14 @@ impl TrackedService {
             && self.waiting_parts(host).all(|part| self.is_reloaded(part))
     }
 
+    /// Whether a part that waits for this service's turn belongs to the change of `other` too.
+    pub(super) fn waits_with(&self, other: &TrackedService, host: HostView<'_>) -> bool {
+        let is_shared = |part: &ResourceId| {
+            other.needs_turn_for(part) || other.changed.binary_search(part).is_ok()
+        };
+        self.waiting_parts(host).any(is_shared)
+    }
+
     /// Whether the next turn of this service would have to wait for the lock of `other`.
     pub(super) fn brings_along(&self, other: &TrackedService, host: HostView<'_>) -> bool {
         let notifiers = &other.service.notifiers;
@@ -411,13 +419,15 @@ impl TrackedService {
     pub(super) fn can_restart_without_change(&self, host: HostView<'_>) -> bool {
         let name = self.id.to_string();
         let own = self.service.definitions.parts.get(&name);
+        // A probe of the whole cluster also fails on the members that work.
+        let may_work = self.may_be_healthy(host) || !self.is_down_by_itself(host);
         !self.service.is_command
             && host.held.asks_to_interrupt(&self.id)
             && self.in_effect().parts.get(&name) == own
             && (!self.is_outdated
                 || self.waiting_parts(host).next().is_some()
                 || (self.has_untried_probes() && self.changed.is_empty()))
-            && !(self.has_unloaded_parts() && self.may_be_healthy(host))
+            && !(self.has_unloaded_parts() && may_work)
     }
 
     /// Whether the service has not been healthy since a turn has changed it.
@@ -714,8 +724,7 @@ impl TrackedService {
     ) -> Option<TurnEffect> {
         if self.is_leaving {
             self.follow_outages(now, host);
-            self.end_absence(gate);
-            return None;
+            return self.end_absence(gate, host);
         }
         self.note_change(host);
         self.follow_runs(host);

@@ -354,7 +354,9 @@ impl Agent {
         if let Some(stand_in) = graph.vertices.remove(&ResourceId::new("noop", "undo")) {
             let id = ResourceId::new(UNDO, "file[env]");
             graph.vertices.insert(id.clone(), Arc::new(Vertex { id, ..Vertex::clone(&stand_in) }));
-            self.runs.iter_mut().for_each(|run| run.may_change = false);
+            for run in self.runs.iter_mut().filter(|run| run.resource.id.kind() != UNDO) {
+                run.may_change = false;
+            }
         }
         if let Some(old) = self.engine.graph() {
             graph.keep(old);

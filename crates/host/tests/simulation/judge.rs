@@ -84,6 +84,8 @@ pub(super) struct Judge {
     failing_now: BTreeSet<Version>,
     /// The hosts that have written each version, so that they may put it back at any time.
     written: BTreeSet<(HostName, Version)>,
+    /// The hosts that were alone in their list when their last drain began.
+    lone_entries: BTreeSet<HostName>,
     /// The hosts that have restarted `app` since they took its lock.
     restarted: BTreeSet<HostName>,
     /// The hosts that have restarted `app` since all of them last worked with the same files.
@@ -273,22 +275,29 @@ impl Judge {
             let up = others().filter(|other| !other.is_removed && is_up(other)).count();
             up >= (members / 2 + 1).min(members - 1)
         };
-        let may_serve = |other: &Machine| {
-            self.absent.of(&other.name) <= NEWS_DELAY && !self.has_missed_roll_call(other, name)
-        };
-        let has_cover = is_excused || is_enough(&may_serve);
         let is_in_list = |other: &&Machine| {
             cluster.shape.share_list(name, &other.name)
                 && cluster.once_listed.contains(&other.name)
                 && !other.is_removed
         };
         let is_list_shared = others().any(|other| is_in_list(&other));
+        if matches!(deed, Deed::Unlists) && !is_list_shared {
+            self.lone_entries.insert(name.clone());
+        } else if matches!(deed, Deed::Unlists | Deed::Publishes { .. }) {
+            self.lone_entries.remove(name);
+        }
+        let may_serve = |other: &Machine| {
+            self.absent.of(&other.name) <= NEWS_DELAY && !self.has_missed_roll_call(other, name)
+        };
+        let has_cover = is_excused || is_enough(&may_serve);
         let is_last_entry = is_list_shared
             && !is_excused
             && cluster.once_listed.contains(name)
             && !others().filter(is_in_list).any(may_serve);
-        let has_missed_drain =
-            is_list_shared && cluster.is_listed(name) && !machine.state.is_rolled_back();
+        let has_missed_drain = is_list_shared
+            && !self.lone_entries.contains(name)
+            && cluster.is_listed(name)
+            && !machine.state.is_rolled_back();
         // The agent has had the time to see that its service works.
         let is_seen_to_work =
             |own: &Machine| self.working.of(&own.name) > 3 && own.works("app", cluster);

@@ -66,7 +66,7 @@ pub(super) fn follow(
 
         let never_drops =
             selected.first().is_some_and(|(_, verdict)| is_never_dropped(context, rule, verdict));
-        if members.len() > 1 && !found.is_empty() && !never_drops && lists.len() < LISTS_MAX {
+        if members.len() > 1 && !never_drops && lists.len() < LISTS_MAX {
             lists.push(describe(&compiled.declared.id, &found, members));
         }
     }
