@@ -215,7 +215,7 @@ fn paused_balancer_blocks_a_release_until_it_is_resumed() {
 #[test]
 #[ignore = "needs etcd"]
 fn undo_waits_for_the_other_host_unless_both_lose_the_service() {
-    let undo = "name: restart, undocmd: 'rm OUT/{{ me.host }}/ok',";
+    let undo = "name: restart, undocmd: 'rm -f OUT/{{ me.host }}/ok',";
     let site = SITE.replace("name: restart,", undo);
     let cluster = farm(&site);
     cluster.write("site.yaml", &site.replace("content: one", "content: two"));

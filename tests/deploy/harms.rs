@@ -456,14 +456,16 @@ fn lockout_by_a_rollback_is_held_until_its_code_is_given() {
 #[ignore = "needs etcd"]
 fn rollback_returns_a_line_to_its_place() {
     let cluster = with_past("top\n");
-    let allow = "line: [{name: allow, file: 'HOME/f', content: allow}]";
-    deploy(&cluster, "", allow, &[]).exits(0);
-    fs::write(cluster.path("h1", "f"), "top\nallow\nforeign\n").unwrap();
+    // The undos of two lines share one write.
+    let lines = "line: [{name: one, file: 'HOME/f', content: one}, \
+                 {name: two, file: 'HOME/f', content: two}]";
+    deploy(&cluster, "", lines, &[]).exits(0);
+    fs::write(cluster.path("h1", "f"), "top\none\ntwo\nforeign\n").unwrap();
     deploy(&cluster, "", "", &[]).exits(0);
-    cluster.all_have("f", "top\nforeign\n");
+    cluster.gets("h1", "f", "top\nforeign\n");
 
     cluster.ask(&["rollback"]).exits(0);
-    cluster.all_have("f", "top\nallow\nforeign\n");
+    cluster.gets("h1", "f", "top\none\ntwo\nforeign\n");
 }
 
 #[test]

@@ -15,6 +15,7 @@ use crate::deploy::waits::explains;
 
 const HOSTS: [&str; 3] = ["h1", "h2", "h3"];
 const H2_IS_DOWN: &str = "h2 is down, and `min_up` is 2";
+const H2_IS_PAUSED: &str = "h2 is paused, and `min_up` is 2";
 const FAILED_ON_H2: &str = "this change has failed on h2";
 const SITE: &str = "\
 vars: {tier: web}
@@ -122,9 +123,7 @@ fn deploy_and_rollback_restart_one_host_at_a_time() {
 fn broken_host_blocks_no_repair_and_can_be_overruled() {
     let cluster = stuck_farm();
     let waiting = explains(&cluster, "h3", WaitCause::Lock, H2_IS_DOWN).to_string();
-    for way in ["Repair h2", "host remove h2", "lower `min_up`", "lock release h3"] {
-        assert!(waiting.contains(way), "{waiting}");
-    }
+    assert!(waiting.contains("Repair h2") && !waiting.contains("host remove"), "{waiting}");
     prints(&cluster, "h1", "deploy status", H2_IS_DOWN);
     prints(&cluster, "h1", "lock list", H2_IS_DOWN);
     let mut listed = run(&cluster, "h1", "lock list --json").exits(0).json();
@@ -183,7 +182,7 @@ fn fix_in_steps_begins_with_the_broken_host() {
     cluster.deploy(&[]).exits(6).says("this change has failed on h3");
 
     site(&cluster, &curable.replace("'1'", "'3'"));
-    cluster.deploy(&["--dry-run"]).says("would wait for h3, because the lock `web`");
+    cluster.deploy(&["--dry-run"]).says("would wait for h3, because exec[restart] has");
     cluster.deploy(&["--steps", "1,all"]).exits(0).says("step 1/2  h3");
     assert_eq!(HOSTS.map(|host| cluster.file(host, "restarts").unwrap()), ["3", "3", "23"]);
 }
@@ -195,7 +194,7 @@ fn step_that_only_waits_for_its_turn_is_not_rolled_back() {
     run(&cluster, "h3", "pause 1h --drain").exits(0);
     site(&cluster, &SITE.replace("'1'", "'2'").replace("rm -f HOME/up; ", ""));
     cluster.deploy(&["--on", "h1", "--wait", "0"]);
-    shows(&cluster, "h1", "h3 is down");
+    shows(&cluster, "h1", "h3 is paused");
 
     cluster.deploy(&["--steps", "1,all", "--wait", "2s"]).exits(6).says("nothing was rolled back");
     run(&cluster, "h3", "resume").exits(0);
@@ -276,7 +275,7 @@ fn stop_outlasts_its_host_until_one_release() {
         assert_eq!(cluster.file(host, "conf").unwrap(), "1");
     }
     prints(&cluster, "h1", "lock list --json", "stopped");
-    run(&cluster, "h3", "status").exits(1).says("`quorate lock release h2`");
+    run(&cluster, "h3", "status").exits(1).says("run `quorate deploy rollback`");
 
     run(&cluster, "h1", "lock release h2").exits(0).says("may try the changes");
     let has_it = |host| cluster.file(host, "conf").is_some_and(|text| text == "2");
@@ -309,7 +308,7 @@ fn lower_min_up_acts_at_once_and_runs_nothing_again() {
     cluster.deploy(&[]).exits(0);
     run(&cluster, "h2", "pause 1h --drain").exits(0);
     drift(&cluster, "h3");
-    shows(&cluster, "h3", H2_IS_DOWN);
+    shows(&cluster, "h3", H2_IS_PAUSED);
 
     site(
         &cluster,
@@ -516,7 +515,7 @@ fn host_in_maintenance_keeps_the_others_from_restarting() {
     let cluster = farm();
     run(&cluster, "h2", "pause 1h --drain").exits(0);
     drift(&cluster, "h3");
-    shows(&cluster, "h3", H2_IS_DOWN);
+    shows(&cluster, "h3", H2_IS_PAUSED);
     run(&cluster, "h2", "resume").exits(0);
     cluster.gets("h3", "restarts", "1");
 }

@@ -32,7 +32,7 @@ fn deploy_beside_a_paused_host_is_blocked() {
     let cluster = Cluster::new();
     let state = cluster.host("h2").state().display().to_string();
     quorate(&["pause", "2h", "--prefix", &state]).exits(0);
-    let said = deploy(&cluster, "resources: {file: [{name: HOME/f, content: x}]}", &[]).exits(6);
+    let said = deploy(&cluster, "resources: {file: [{name: 'HOME/f', content: x}]}", &[]).exits(6);
     said.says("Run `quorate resume --on h2`").says("deploy 1  blocked");
     assert_eq!(stored_verdict(&cluster), "blocked");
 
@@ -51,7 +51,7 @@ fn newly_rejected_export_fails_a_deploy() {
             "resources:
   file:
   - {{name: /entry, hosts: [h2], content: x, mode: '{mode}', hidden: true, export: true}}
-  - {{name: HOME/other, content: {other}}}
+  - {{name: 'HOME/other', content: {other}}}
 collect: [{{rule: entries, hosts: [h1], kind: file, into: OUT/h1/}}]
 "
         )

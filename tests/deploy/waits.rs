@@ -109,7 +109,7 @@ fn rules(value: &str, hosts: &str) -> String {
     };
     format!(
         "resources:
-  value: [{{name: v, hosts: [{hosts}], any: {value}, export: true}}]
+  value: [{{name: v, hosts: [{hosts}], any: {value}, export: {{lifetime: 10s}}}}]
   file: [{{name: '@@{{{{ me.host }}}}', hosts: [{hosts}], content: x}}]
   noop: [{{name: after, hosts: [h1]}}]
 collect:
@@ -125,7 +125,7 @@ collect:
 #[test]
 #[ignore = "needs etcd"]
 fn each_wait_of_a_rule_has_its_reason() {
-    let cluster = Cluster::new();
+    let mut cluster = Cluster::new();
     let explained = |cause, text| explains(&cluster, "h1", cause, text);
     deploy(&cluster, &rules("a", "h2, h3"));
     explained(WaitCause::FirstResult, "noop[after] is waiting until rule `many` has 9 exports");
@@ -140,11 +140,15 @@ fn each_wait_of_a_rule_has_its_reason() {
     let explanation = run(&cluster, "collect explain");
     assert!(!explanation.out.contains("conflict"), "{explanation:?}");
 
-    deploy_to_exporters(&cluster, &rules("b", "h1"));
-    explained(WaitCause::Guard, "rule `guarded` keeps the entries of h2 and h3");
-    explained(WaitCause::Freeze, "rule `frozen` keeps file[h2]");
-    explained(WaitCause::Forget, "file[h3] is no longer managed");
+    cluster.kill("h2");
+    cluster.kill("h3");
+    explains(&cluster, "h1", WaitCause::Guard, "rule `guarded` keeps the entries of h2 and h3");
     run(&cluster, "status").says("`quorate collect accept guarded` would leave the list empty");
+
+    cluster.start(&["h2", "h3"]);
+    deploy_to_exporters(&cluster, &rules("b", "h1"));
+    explains(&cluster, "h1", WaitCause::Freeze, "rule `frozen` keeps file[h2]");
+    explains(&cluster, "h1", WaitCause::Forget, "file[h3] is no longer managed");
 }
 
 fn deploy_to_exporters(cluster: &Cluster, text: &str) {

@@ -301,7 +301,9 @@ fn open_and_undo(archive: &str) -> Sample {
             .any(|it| line.contains(it))
     };
     let lines: Vec<&str> = text.lines().filter(|line| !leaves(line)).collect();
-    site.write("site/site.yaml", &lines.join("\n"));
+    // A new deploy must say whether the output of a command is private.
+    let text = lines.join("\n").replace("from-a-command}", "from-a-command, private: false}");
+    site.write("site/site.yaml", &text);
     site.ask(&["deploy", &site.fill("DIR/site"), "--confirm", "all"]).exits(0);
     let file = |name| fs::read_to_string(Path::new(FILES).join(name)).ok();
     assert_eq!(file("mark"), None);

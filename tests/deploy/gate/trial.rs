@@ -449,11 +449,12 @@ fn rules(cause: Cause, version: Version) -> String {
 
 /// The part of a command's output that a `--confirm` approves. The list of all undos and the quoted
 /// lines of the site are no part of it, because a command also prints them when it asks nothing.
+/// Nor is the forecast of what a host will hold.
 fn question_in(said: &Said) -> String {
     let mut question = String::new();
     for line in said.all().split_inclusive('\n') {
-        let quotes_site = line.split_whitespace().nth(1) == Some("|");
-        if !quotes_site && !line.starts_with("undoes ") {
+        let quotes_site = line.split_whitespace().take(2).any(|word| word == "|" || word == "=");
+        if !quotes_site && !line.starts_with("undoes ") && !line.starts_with("holds ") {
             question += line;
         }
     }

@@ -53,7 +53,11 @@ impl TrackedService {
 
     /// A service that leaves has nothing to prove after a maintenance, or after a turn in which a
     /// pause has kept its undos from running.
-    pub(super) fn end_absence(&mut self, gate: &mut Gate, host: HostView<'_>) -> Option<TurnEffect> {
+    pub(super) fn end_absence(
+        &mut self,
+        gate: &mut Gate,
+        host: HostView<'_>,
+    ) -> Option<TurnEffect> {
         let is_over = match self.stage()? {
             TurnStage::Changing => self.are_undos_paused(host),
             _ => !gate.is_host_away() && !gate.has_asked(&Subject::Maintenance),

@@ -164,8 +164,11 @@ impl<'a> LockPeers<'a> {
                 let is_same = failure.change.has_same_definitions(change)
                     || (failure.change.is_same(change) && !is_corrected);
                 if is_same && (failure.was_healthy || !may_try()) && !is_over(&failure.change) {
-                    let was_healthy = failure.was_healthy;
-                    return Some(TurnWait::Stopped { host: name.clone(), was_healthy });
+                    return Some(TurnWait::Stopped {
+                        host: name.clone(),
+                        was_healthy: failure.was_healthy,
+                        is_removed: self.host.around.is_decommissioned(name),
+                    });
                 }
             }
 

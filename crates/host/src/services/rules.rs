@@ -41,6 +41,8 @@ impl TurnPlan<'_> {
 pub(super) struct TurnRules<'a> {
     /// The services of this host that want a turn.
     pub(super) wanting: Vec<&'a TrackedService>,
+    /// Those that are being changed or restarted.
+    pub(super) changing: Vec<&'a TrackedService>,
     /// The locks under which an operator has allowed one turn despite rules 4 and 5.
     pub(super) overrides: &'a Names,
     pub(super) gate: &'a Gate,
@@ -60,6 +62,14 @@ impl<'a> TurnRules<'a> {
         if !has_change {
             members = vec![tracked];
             obstacle = self.failed_test(tracked);
+        }
+
+        // A restart without its change keeps a shared file as it is, so that file cannot pass yet.
+        let shares_file = |own: &&TrackedService| {
+            self.changing.iter().any(|other| other.waits_with(own, self.host))
+        };
+        if has_change && members.iter().any(shares_file) {
+            obstacle = obstacle.or(Some(TurnWait::OtherTurn(self.host.name.clone())));
         }
 
         let is_unchecked = |own: &&TrackedService| {

@@ -422,6 +422,7 @@ impl TrackedService {
         // A probe of the whole cluster also fails on the members that work.
         let may_work = self.may_be_healthy(host) || !self.is_down_by_itself(host);
         !self.service.is_command
+            && !self.is_leaving
             && host.held.asks_to_interrupt(&self.id)
             && self.in_effect().parts.get(&name) == own
             && (!self.is_outdated

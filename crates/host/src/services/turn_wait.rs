@@ -37,6 +37,7 @@ pub(super) enum TurnWait {
     Stopped {
         host: HostName,
         was_healthy: bool,
+        is_removed: bool,
     },
     /// This other host has taken the change, and it is not known that it works there.
     Unproven(HostName),
@@ -111,7 +112,7 @@ impl TurnWait {
             TurnWait::LastEntry { .. } => "that list has another healthy entry".to_owned(),
             TurnWait::PausedCollector(_) => "that pause ends".to_owned(),
             TurnWait::FailedDrain(_) => "a later drain succeeds".to_owned(),
-            TurnWait::Stopped { host, was_healthy: true } | TurnWait::Unproven(host) => {
+            TurnWait::Stopped { host, was_healthy: true, .. } | TurnWait::Unproven(host) => {
                 format!("{host} passes with it, or you deploy a fix")
             }
             TurnWait::Stopped { .. } => "it passes somewhere, or you deploy a fix".to_owned(),
@@ -142,6 +143,9 @@ impl TurnWait {
                 format!("Repair the collecting host, or else {}", release())
             }
             // A change that has failed must not be offered to a healthy host.
+            TurnWait::Stopped { is_removed: true, .. } => {
+                "To return to the last release, run `quorate deploy rollback`".to_owned()
+            }
             TurnWait::Stopped { host, .. } | TurnWait::Unproven(host) => {
                 format!("`quorate status --on {host}` shows how that host is")
             }
@@ -182,10 +186,10 @@ impl fmt::Display for TurnWait {
             TurnWait::FailedDrain(text) => {
                 write!(f, "waiting, because its drain has failed: {text}")
             }
-            TurnWait::Stopped { host, was_healthy: true } => {
+            TurnWait::Stopped { host, was_healthy: true, .. } => {
                 write!(f, "waiting, because this change has failed on {host}")
             }
-            TurnWait::Stopped { host, was_healthy: false } => {
+            TurnWait::Stopped { host, was_healthy: false, .. } => {
                 write!(f, "waiting, because this change has not cured {host}")
             }
             TurnWait::Unproven(host) => {

@@ -459,7 +459,15 @@ impl Turns {
     }
 
     fn rules<'a>(&'a self, now: Duration, gate: &'a Gate, host: HostView<'a>) -> TurnRules<'a> {
-        TurnRules { wanting: self.wanting().collect(), overrides: &self.overrides, gate, now, host }
+        let all = self.services.values();
+        TurnRules {
+            wanting: self.wanting().collect(),
+            changing: all.filter(|own| own.stage() == Some(TurnStage::Changing)).collect(),
+            overrides: &self.overrides,
+            gate,
+            now,
+            host,
+        }
     }
 
     /// Decides which locks the host wants and keeps, and why each interruption waits.

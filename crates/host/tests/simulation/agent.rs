@@ -37,6 +37,7 @@ use super::site::{self, PROBE_TIMEOUT, Quality, Version};
 
 const FALL: u32 = 2;
 const RISE: u32 = 2;
+const SHARED_FILE: &str = "file[env]";
 
 struct Monitor {
     port: i64,
@@ -349,11 +350,14 @@ impl Agent {
         let program =
             site::compile(shape, &deploy.release, &machine.name, *database, &self.templates);
         let mut graph = (*program.graph).clone();
-        // The site of a host that has left the group has a stand-in for all undos. It is that
-        // of the file that both services read.
+        // The site of a host that has left the group has a stand-in for its undos: that of `app`,
+        // and that of the file that both services read.
         if let Some(stand_in) = graph.vertices.remove(&ResourceId::new("noop", "undo")) {
-            let id = ResourceId::new(UNDO, "file[env]");
-            graph.vertices.insert(id.clone(), Arc::new(Vertex { id, ..Vertex::clone(&stand_in) }));
+            for name in [shape.app(), SHARED_FILE] {
+                let id = ResourceId::new(UNDO, name);
+                let undo = Vertex { id: id.clone(), ..Vertex::clone(&stand_in) };
+                graph.vertices.insert(id, Arc::new(undo));
+            }
             for run in self.runs.iter_mut().filter(|run| run.resource.id.kind() != UNDO) {
                 run.may_change = false;
             }
@@ -451,6 +455,7 @@ impl Agent {
         let mut report = RunReport::default();
         let result = match id.kind() {
             "file" => Some(write_file(&run, round)),
+            UNDO if id.name() == SHARED_FILE => Some(Ok(undo_shared_file(&run, round.machine))),
             UNDO => Some(undo_service(&run, &mut report, round)),
             "exec" | "svc" => refresh_service(&mut run, &mut report, round),
             "probe" => match self.known.health(&id) {
@@ -722,14 +727,26 @@ fn write_file(run: &Run, round: &mut Round<'_>) -> Result<Outcome, String> {
     }
 }
 
-/// Stops the services, and takes their files away.
+/// Stops `side`, and takes its file away.
+fn undo_shared_file(run: &Run, machine: &mut Machine) -> Outcome {
+    if !machine.files.contains_key("env") {
+        return Outcome::Unchanged;
+    } else if !run.may_change {
+        return Outcome::WouldChange("removed".into());
+    }
+    machine.processes.remove("side");
+    machine.files.remove("env");
+    Outcome::Changed("removed".to_owned())
+}
+
+/// Stops `app`, and takes its own files away.
 fn undo_service(
     run: &Run,
     report: &mut RunReport,
     round: &mut Round<'_>,
 ) -> Result<Outcome, String> {
     let Round { machine, cluster, deeds, .. } = round;
-    if machine.files.is_empty() {
+    if !machine.files.contains_key("unit") {
         return Ok(Outcome::Unchanged);
     } else if !run.may_change {
         return Ok(Outcome::WouldChange("stopped".into()));
@@ -743,8 +760,8 @@ fn undo_service(
     if !machine.is_new {
         deeds.push(Deed::Stops { has_worked: machine.works("app", cluster) });
     }
-    machine.processes.clear();
-    machine.files.clear();
+    machine.processes.remove("app");
+    machine.files.retain(|name, _| *name == "env");
     machine.state.owed_refreshes.clear();
     machine.is_new = true;
     Ok(Outcome::Changed("stopped".to_owned()))

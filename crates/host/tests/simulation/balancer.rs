@@ -85,7 +85,7 @@ impl Balancer {
             ..Sight::default()
         };
         for Host { machine, agent } in hosts.iter() {
-            if machine.is_removed || machine.files.is_empty() {
+            if machine.is_removed || !machine.files.contains_key("unit") {
                 sight.departed.insert(machine.name.clone());
             }
             if let Some(agent) =

@@ -84,8 +84,8 @@ pub(super) struct Judge {
     failing_now: BTreeSet<Version>,
     /// The hosts that have written each version, so that they may put it back at any time.
     written: BTreeSet<(HostName, Version)>,
-    /// The hosts that were alone in their list when their last drain began.
-    lone_entries: BTreeSet<HostName>,
+    /// The hosts whose last drain began in a rollback, or while they were alone in their list.
+    optional_drains: BTreeSet<HostName>,
     /// The hosts that have restarted `app` since they took its lock.
     restarted: BTreeSet<HostName>,
     /// The hosts that have restarted `app` since all of them last worked with the same files.
@@ -281,10 +281,10 @@ impl Judge {
                 && !other.is_removed
         };
         let is_list_shared = others().any(|other| is_in_list(&other));
-        if matches!(deed, Deed::Unlists) && !is_list_shared {
-            self.lone_entries.insert(name.clone());
+        if matches!(deed, Deed::Unlists) && (!is_list_shared || machine.state.is_rolled_back()) {
+            self.optional_drains.insert(name.clone());
         } else if matches!(deed, Deed::Unlists | Deed::Publishes { .. }) {
-            self.lone_entries.remove(name);
+            self.optional_drains.remove(name);
         }
         let may_serve = |other: &Machine| {
             self.absent.of(&other.name) <= NEWS_DELAY && !self.has_missed_roll_call(other, name)
@@ -295,7 +295,7 @@ impl Judge {
             && cluster.once_listed.contains(name)
             && !others().filter(is_in_list).any(may_serve);
         let has_missed_drain = is_list_shared
-            && !self.lone_entries.contains(name)
+            && !self.optional_drains.contains(name)
             && cluster.is_listed(name)
             && !machine.state.is_rolled_back();
         // The agent has had the time to see that its service works.

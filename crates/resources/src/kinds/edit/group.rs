@@ -7,7 +7,7 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use super::{Edit, Location, Plan, SaveHook, Snapshot, has_other_names, prepare, read, replace};
 use crate::kind::Outcome;
@@ -23,6 +23,8 @@ pub(in crate::kinds) type DraftWriter = Box<dyn FnOnce(Draft) -> bool + Send>;
 #[derive(Default)]
 pub struct EditGroup {
     draft: Mutex<Option<(Draft, DraftWriter)>>,
+    /// What the first edit has read. A plan runs while the draft is locked, so this is apart.
+    content_on_disk: OnceLock<Vec<u8>>,
     is_dissolved: AtomicBool,
     /// Whether a line has found none of the later lines in the file. Nor will those.
     pub(in crate::kinds) appends: AtomicBool,
@@ -54,6 +56,7 @@ impl EditGroup {
             None => {
                 let path = at.path().to_owned();
                 let draft = Draft { path, on_disk: read(at)?, content: None, new_file };
+                self.content_on_disk.get_or_init(|| draft.content().unwrap_or_default().to_vec());
                 slot.insert((draft, at.writer()))
             }
         };
@@ -84,9 +87,8 @@ impl EditGroup {
     }
 
     /// The content that the first edit has read.
-    pub(in crate::kinds) fn content_on_disk(&self) -> Option<Vec<u8>> {
-        let slot = self.draft.lock().unwrap_or_else(PoisonError::into_inner);
-        Some(slot.as_ref()?.0.on_disk.as_ref()?.bytes.clone())
+    pub(in crate::kinds) fn content_on_disk(&self) -> Option<&[u8]> {
+        self.content_on_disk.get().map(Vec::as_slice)
     }
 
     /// The path and the content that [`EditGroup::write`] would write.

@@ -189,7 +189,7 @@ fn note_place(job: &Job, text: &[u8]) {
     }
     // The lines return from the top down, so the earlier undos of a group must not shift this one.
     let on_disk = job.cx.edits.as_ref().and_then(|group| group.content_on_disk());
-    let lines = lines::of(split_mark(on_disk.as_deref().unwrap_or(text)).1);
+    let lines = lines::of(split_mark(on_disk.unwrap_or(text)).1);
     let found = entry.written.iter().rev().find_map(|token| spans::find(&lines, token)?.pop());
     if let Some(place) = found
         && let Some(next) = lines.get(place.end)
