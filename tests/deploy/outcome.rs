@@ -37,7 +37,7 @@ fn deploy_beside_a_paused_host_is_blocked() {
     assert_eq!(stored_verdict(&cluster), "blocked");
 
     quorate(&["resume", "--on", "h2", "--prefix", &state]).exits(0);
-    cluster.all_have("f", "x");
+    cluster.gets("h2", "f", "x");
     cluster.all_converge();
     assert_eq!(stored_verdict(&cluster), "done");
 }
@@ -57,7 +57,8 @@ collect: [{{rule: entries, hosts: [h1], kind: file, into: OUT/h1/}}]
         )
     };
     deploy(&cluster, &with("0644", "a"), &[]).exits(0);
-    deploy(&cluster, &with("4755", "a"), &["--on", "h2"]).exits(6).says("XC06").says("failed");
+    let flags = ["--on", "h2", "--confirm", "all"];
+    deploy(&cluster, &with("4755", "a"), &flags).exits(6).says("XC06").says("failed");
     assert_eq!(stored_verdict(&cluster), "failed");
 
     // The next deploy is not to blame for it.

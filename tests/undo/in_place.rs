@@ -3,7 +3,7 @@
 use inotify::{Inotify, WatchMask};
 use support::{Site, StatusExt, wait_for};
 
-use crate::undo::{apply, edit, has, put, removing, start, with};
+use crate::undo::{apply, confirm, edit, has, put, removing, start, with};
 
 /// Lines of the file `f` from `NAME=CONTENT`, which further fields may follow.
 fn lines(all: &[&str]) -> String {
@@ -138,6 +138,15 @@ fn line_does_not_write_through_a_link_that_has_left() {
     assert_eq!(site.read("o/stub").unwrap(), "theirs\n");
     assert_eq!(content(&site), "ours ");
     assert!(!site.path("o/f").is_symlink());
+}
+
+#[test]
+fn undo_of_a_whole_content_comes_before_those_of_older_lines() {
+    let site = with(&[("f", "own\n")]);
+    apply(&site, &lines(&["a=one", "b=two"]));
+    apply(&site, "file: [{name: DIR/o/f, content: whole}]");
+    confirm(&site, "");
+    assert_eq!(content(&site), "own ");
 }
 
 #[test]

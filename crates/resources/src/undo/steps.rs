@@ -117,6 +117,9 @@ pub fn steps<'e>(
         let edits = Vec::from_iter(own.iter().copied().filter(only_edits));
         let file = edits.first().map(|entry| entry.claim.object.as_str());
         let file = file.filter(|file| edits.iter().all(|entry| entry.claim.object == *file));
+        // A batch would overtake the undo of a whole content, which must keep its place.
+        let can_wait = |entry: &&Entry| only_edits(entry) || entry.claim.aspect.is_frame();
+        let file = file.filter(|_| own.iter().all(can_wait));
         let step = Step {
             ledger: ledger.clone(),
             resource: resource.to_owned(),
