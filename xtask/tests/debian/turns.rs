@@ -128,7 +128,13 @@ fn engine_releases_restarts_and_a_shutdown_lose_no_request() {
     shop.assert_no_loss("a rejected configuration");
     shop.0.sh("quorate deploy rollback --wait 200");
 
-    shop.0.sh("quorate exec --on h2,h3 --drain -- systemctl restart shop");
+    let renamed = SHOP.replace("svc[shop]", "svc[store]").replace("shop.service", "store.service");
+    shop.0
+        .write("/root/site/roles/shop/role.yaml", &renamed.replace("name: shop,", "name: store,"));
+    shop.deploy(4, GOOD, "--confirm all --wait 200", 0);
+    shop.assert_no_loss("a rename");
+
+    shop.0.sh("quorate exec --on h2,h3 --drain -- systemctl restart store");
     shop.await_answers(4, &["h2", "h3"]);
     shop.assert_no_loss("a restart by hand");
 

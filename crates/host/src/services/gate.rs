@@ -91,6 +91,8 @@ struct Passage {
     service: Option<ResourceId>,
     /// A reload waits only for its locks.
     is_reload: bool,
+    /// Whether the service still runs under its former name, so that it only seems to be stopped.
+    is_rename: bool,
     phase: Phase,
     report: Option<DrainReport>,
     /// The time of its first step.
@@ -153,6 +155,7 @@ impl Gate {
         self.passages.entry(subject).or_insert(Passage {
             service,
             is_reload: false,
+            is_rename: false,
             phase,
             report: None,
             since: None,
@@ -169,6 +172,12 @@ impl Gate {
             && std::mem::replace(&mut passage.is_reload, is_reload) != is_reload
         {
             passage.phase = Phase::Locking(String::new());
+        }
+    }
+
+    pub(super) fn note_rename(&mut self, subject: &Subject, is_rename: bool) {
+        if let Some(passage) = self.passages.get_mut(subject) {
+            passage.is_rename = is_rename;
         }
     }
 
@@ -331,7 +340,8 @@ impl Gate {
         passage: &Passage,
         host: &dyn HostSurroundings,
     ) -> BTreeMap<&Address, &Backend> {
-        if passage.service.as_ref().is_some_and(|it| host.is_cut_off() || is_unhealthy(host, it)) {
+        let is_stopped = |service| is_unhealthy(host, service) && !passage.is_rename;
+        if passage.service.as_ref().is_some_and(|it| host.is_cut_off() || is_stopped(it)) {
             return BTreeMap::new();
         }
         let all = self.backends.iter().chain(&self.retired);

@@ -1009,8 +1009,11 @@ impl TrackedService {
             report.symptoms.extend(self.checks.iter().chain([&self.id]).map(ToString::to_string));
         }
 
-        // A host that tries a stopped change again may still end the stop.
-        let is_trying = self.wants_since.is_some() || self.is_in_turn();
+        // A host that tries a stopped change again may still end the stop. And a probe tells the
+        // cause only when it gives up.
+        let is_probing =
+            self.judging_probes().iter().any(|probe| host.run_state(probe) == RunState::Busy);
+        let is_trying = self.wants_since.is_some() || self.is_in_turn() || is_probing;
         if let Some(failure) =
             self.record.wanted_failure().filter(|own| own.was_healthy && !is_trying)
         {

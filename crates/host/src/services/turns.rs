@@ -162,7 +162,10 @@ impl Turns {
         let services = declared::services(graph, &self.declared, me);
         self.has_graph = true;
         let mut lost = BTreeMap::new();
-        for (id, gone) in self.services.extract_if(.., |id, _| !services.contains_key(id)) {
+        for (id, mut gone) in self.services.extract_if(.., |id, _| !services.contains_key(id)) {
+            // The engine forgets a refresh with its resource, which may return before its undo.
+            let is_notified = engine.notifiers_of(&id).next().is_some();
+            gone.record.owes_restart |= is_notified && !gone.service.is_command;
             self.rest.services.insert(id.to_string(), gone.record.clone());
             lost.insert(id, gone);
             self.is_revised = true;
@@ -402,6 +405,7 @@ impl Turns {
             if needed.contains(&tracked.id) {
                 tracked.wants_since.get_or_insert(now);
                 gate.ask_for_turn(&tracked.id, tracked.only_reloads(host));
+                gate.note_rename(&tracked.subject(), tracked.awaits_rename());
             } else if tracked.wants_since.take().is_some() {
                 gate.end(&tracked.subject());
             }
