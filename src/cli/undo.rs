@@ -79,20 +79,27 @@ fn lines(undos: &[WaitingUndo], decision: Option<Decision>) -> Vec<String> {
     lines.map(|line| plain(&line)).collect()
 }
 
+/// What the operator can do next. `--apply` cannot hurry an undo that is not held.
+fn advice<'u>(undos: impl Iterator<Item = &'u WaitingUndo>, decision: Option<Decision>) -> &'u str {
+    let is_any_held = undos.map(|undo| undo.held.is_some()).max();
+    match is_any_held.filter(|_| decision.is_none()) {
+        Some(true) => "to decide, add --apply or --forget\n",
+        Some(false) => "to leave these in place instead, add --forget\n",
+        None => "",
+    }
+}
+
 /// Runs `undo`.
 pub(super) fn run(args: &Args) -> CommandResult {
     let decision =
         args.apply.then_some(Decision::Apply).or(args.forget.then_some(Decision::Forget));
     let query = Query::Undo(decision);
-    let next = |has_any: bool| {
-        if has_any && decision.is_none() { "to decide, add --apply or --forget\n" } else { "" }
-    };
     if args.hosts.on.is_empty() {
         let undos: Vec<WaitingUndo> = args.hosts.ask_local(query)?;
         if args.json {
             return Completed::json(&json!({"v": 1, "undos": undos}));
         }
-        let text = lines(&undos, decision).join("\n") + "\n" + next(!undos.is_empty());
+        let text = lines(&undos, decision).join("\n") + "\n" + advice(undos.iter(), decision);
         return Ok(Completed::text(text));
     }
     let answers = args.hosts.ask::<Vec<WaitingUndo>>(&query)?;
@@ -102,8 +109,8 @@ pub(super) fn run(args: &Args) -> CommandResult {
         let lists = answers
             .iter()
             .filter_map(|(host, it)| Some((host, lines(it.as_ref().ok()?, decision))));
-        let has_any = answers.values().flatten().any(|undos| !undos.is_empty());
-        remote::blocks(lists) + &remote::unanswered(&answers) + next(has_any)
+        let next = advice(answers.values().flatten().flatten(), decision);
+        remote::blocks(lists) + &remote::unanswered(&answers) + next
     };
     Ok(Completed::text(text).failed_if(answers.values().any(Result::is_err)))
 }

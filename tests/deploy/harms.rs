@@ -459,6 +459,8 @@ fn rollback_returns_a_line_to_its_place() {
     // The undos of two lines share one write.
     let lines = "line: [{name: one, file: 'HOME/f', content: one}, \
                  {name: two, file: 'HOME/f', content: two}]";
+    let swapped = lines.replace("name: one", "name: b").replace("name: two", "name: one");
+    deploy(&cluster, "", &swapped.replace("name: b", "name: two"), &[]).exits(0);
     deploy(&cluster, "", lines, &[]).exits(0);
     fs::write(cluster.path("h1", "f"), "top\none\ntwo\nforeign\n").unwrap();
     deploy(&cluster, "", "", &[]).exits(0);

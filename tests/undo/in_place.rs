@@ -141,6 +141,18 @@ fn line_does_not_write_through_a_link_that_has_left() {
 }
 
 #[test]
+fn line_leaves_its_earlier_text_to_the_resource_that_has_it_now() {
+    let site = with(&[("f", "")]);
+    apply(&site, &lines(&["a=one", "b=two", "z=end"]));
+    let swapped = lines(&["a=two", "b=one", "z=end"]);
+    apply(&site, &swapped);
+
+    put(&site, "o/f", "one\nend\n");
+    apply(&site, &swapped);
+    assert_eq!(content(&site), "two one end ");
+}
+
+#[test]
 fn undo_of_a_whole_content_comes_before_those_of_older_lines() {
     let site = with(&[("f", "own\n")]);
     apply(&site, &lines(&["a=one", "b=two"]));

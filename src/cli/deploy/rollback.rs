@@ -118,7 +118,8 @@ async fn answer(
         outcome::rollback_text(rollback, &undos, &held)
     };
 
-    let has_problem = rollback.states.values().any(|state| state.is_bad() || state.holds_undos());
+    let has_problem =
+        rollback.states.values().any(|state| state.is_bad() || state.awaits_operator());
     Completed::text(text).with_code(if has_problem { EXIT_HOSTS } else { 0 })
 }
 

@@ -200,6 +200,12 @@ impl HostState {
         matches!(self, HostState::Converged(_, Some(problem)) if *problem == Problem::Undo)
     }
 
+    /// Whether the host has done what it can, and the rest needs an operator.
+    pub fn awaits_operator(&self) -> bool {
+        self.holds_undos()
+            || matches!(self, HostState::Converged(_, Some(problem)) if *problem == Problem::Stuck)
+    }
+
     /// Whether the host needs the attention of a person.
     pub fn is_bad(&self) -> bool {
         self.has_failed()

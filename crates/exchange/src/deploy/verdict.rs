@@ -28,7 +28,7 @@ impl DeployVerdict {
     pub fn of_host(state: &HostState) -> Self {
         match state {
             state if state.has_failed() => DeployVerdict::Failed,
-            state if state.holds_undos() => DeployVerdict::Blocked,
+            state if state.awaits_operator() => DeployVerdict::Blocked,
             HostState::Blocked(_) | HostState::Kept(_) => DeployVerdict::Blocked,
             HostState::Busy(_) => DeployVerdict::Unfinished,
             _ => DeployVerdict::Done,

@@ -104,8 +104,9 @@ impl<'a> Placing<'a> {
             None => {
                 self.wanted.note(notes, old, new);
                 let is_plain = matches!(self.wanted.search, Search::Content);
-                let Some(entry) = self.entry.as_ref().filter(|_| is_plain && self.is_pending())
-                else {
+                // Once the file has the present text, the earlier ones are no longer the agent's.
+                let is_settled = self.is_pending() || new.is_none();
+                let Some(entry) = self.entry.as_ref().filter(|_| is_plain && is_settled) else {
                     return;
                 };
                 let part = &entry.claim.aspect;
@@ -150,7 +151,8 @@ impl<'a> Placing<'a> {
         }
         let is_surplus =
             has_new_text && matches!(wanted.search, Search::Content) && !self.is_text_leaving();
-        if is_surplus && self.is_declared(lines[old.start]) {
+        // After the replacement, another resource may have got the earlier text.
+        if (is_surplus || !self.is_pending()) && self.is_declared(lines[old.start]) {
             return None;
         }
         Some(EarlierText { token: token.clone(), places, is_surplus })
