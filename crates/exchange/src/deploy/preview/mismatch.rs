@@ -80,8 +80,11 @@ pub(super) fn predecessor<'r>(
     let gathers_same = |it: &&FullRule| {
         it.gather.as_ref().zip(rule.gather.as_ref()).is_some_and(|(old, new)| old.id == new.id)
     };
+    // A rule that gathers another file is another rule.
+    let file = |it: &FullRule| it.gather.as_ref().map(|gather| gather.fields.get("path").cloned());
     let is_renamed = |it: &&FullRule| {
         new.iter().all(|other| other.id != it.id)
+            && file(it) == file(rule)
             && (&it.kinds, &it.into, &it.notify) == (&rule.kinds, &rule.into, &rule.notify)
     };
     (old.iter().find(gathers_same))
@@ -118,6 +121,7 @@ collect:
             (SITE, &renamed, 1),
             (SITE, &renamed.replace("pool", "farm"), 1),
             (SITE, &SITE.replace("{port", "{tcp").replace(".port", ".tcp"), 1),
+            (SITE, &renamed.replace("pool", "farm").replace("list", "other"), 0),
             (SITE, &moved, 1),
             (SITE, &both, 0),
             (&both, &moved, 0),
