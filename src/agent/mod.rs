@@ -3,6 +3,7 @@
 //! [`desired`] decides which graph runs, and the libraries decide when a resource runs and which
 //! hosts are members. The other modules do the input and output.
 
+pub(crate) mod collected_files;
 mod copies;
 pub mod deploys;
 pub mod desired;
@@ -11,7 +12,6 @@ mod event_loop;
 pub mod exchange;
 pub(crate) mod executor;
 pub(crate) mod facts;
-pub(crate) mod gathered;
 pub mod graph_file;
 pub(crate) mod jobs;
 mod list_watch;

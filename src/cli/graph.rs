@@ -10,7 +10,7 @@ use super::check;
 use super::flags::{Flag, Shared as _};
 use super::inventory::Listed;
 use super::outcome::{CommandResult, Completed};
-use crate::agent::gathered::RunningPicture;
+use crate::agent::collected_files::{CollectedFiles, RunningPicture};
 use crate::fleet::CommandError;
 use crate::protocol::socket::Topic;
 use quorate_resources::graph;
@@ -63,7 +63,8 @@ Keys of an edge:
   name:      name of the edge in the graph file, or null
 
 If the rules of the running agent gather files, the key `gathered` lists the `id`, `path` and \
-`content` of each. The content is null if the file has a secret, has a private mode, or is larger \
+`content` of each. `collected` does the same for up to 20 other files that the host collects. \
+The content is null if the file has a secret, has a private mode, or is larger \
 than 64 KiB.
 
 Later versions of quorate may add keys, but will not remove any.
@@ -104,12 +105,14 @@ enum Format {
 
 /// Runs the command.
 pub(super) fn run(args: &Args) -> CommandResult {
-    let RunningPicture { picture, gathered } = match &args.file {
-        Some(file) => RunningPicture { picture: of_file(file, args)?, gathered: Vec::new() },
+    let RunningPicture { picture, files } = match &args.file {
+        Some(file) => {
+            RunningPicture { picture: of_file(file, args)?, files: CollectedFiles::default() }
+        }
         None => running(&args.which).map_err(CommandError::failed)?,
     };
     if args.json {
-        return Completed::json(&RunningPicture { picture, gathered });
+        return Completed::json(&RunningPicture { picture, files });
     }
     let text = match args.format {
         Format::Text => picture::text(&picture),

@@ -38,6 +38,8 @@ pub enum Query {
     Events(Selection),
     /// Why it does or does not collect each export.
     Collect,
+    /// The files that it makes from exports, with the content of those that are not private.
+    CollectedFiles,
     /// A copy of replaced content, as [`CopyText`].
     Copy {
         /// The number of the copy.

@@ -7,6 +7,7 @@ use tokio::time::Instant;
 
 use super::Agent;
 use super::acks::Acks;
+use crate::agent::collected_files;
 use crate::protocol::{EXIT_DONE, EXIT_PARTIAL};
 use quorate_base::ident::{counted, shown, shown_up_to};
 use quorate_base::secrets;
@@ -16,6 +17,7 @@ use quorate_exchange::exchange::convergence::{
 };
 use quorate_exchange::questions::Willingness;
 use quorate_exchange::turns::TurnReport;
+use quorate_protocol::snapshot::FileReport;
 use quorate_protocol::verdict::{
     HostProblem, HostVerdict, ProblemKind, Purpose, WaitCause, WaitReason,
 };
@@ -46,6 +48,9 @@ pub(super) struct Convergence {
     exporters: BTreeSet<String>,
     /// See [`ConvergenceRecord::selects`].
     selected: Option<BTreeSet<String>>,
+    /// See [`ConvergenceRecord::files`]. Finding them takes a look at all resources, so they are
+    /// kept with the number of their graph.
+    files: Option<(u64, Vec<FileReport>)>,
     deploy_memory: DeployMemory,
     /// The running deploy, and since when the agent runs it.
     deploy_start: (Option<u64>, Duration),
@@ -145,6 +150,13 @@ impl Agent {
         record.roles = first(self.desired.source().roles());
         record.groups = first(self.desired.source().groups());
         record.drained = self.executor.services.gate().is_drained();
+
+        let running = &self.executor.running;
+        self.convergence.files.take_if(|(generation, _)| *generation != running.generation);
+        let (_, files) = self.convergence.files.get_or_insert_with(|| {
+            (running.generation, collected_files::reports(self.desired.program(), &running.graph))
+        });
+        record.files.clone_from(files);
 
         let exporters = &mut self.convergence.exporters;
         if self.pause.ends.is_none() {

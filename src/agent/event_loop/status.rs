@@ -8,11 +8,11 @@ use serde_json::{Value, json};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
+use crate::agent::collected_files::{self, RunningPicture};
 use crate::agent::event_loop::Agent;
 use crate::agent::exchange;
 use crate::agent::exchange::convergence::Reports;
 use crate::agent::executor::disk_sync::DiskSync;
-use crate::agent::gathered::{self, RunningPicture};
 use crate::agent::requests::socket::Request;
 use crate::agent::settings::Input;
 use crate::protocol::socket::{Accepted, Topic};
@@ -296,8 +296,9 @@ impl Agent {
             .collect();
         let state = |id: &ResourceId| states.get(id).map(|state| (*state).to_owned());
         let picture = picture::of(self.desired.program(), &self.executor.running.graph, state);
-        let gathered = gathered::files(self.desired.program(), &self.executor.running.graph);
-        serde_json::to_value(RunningPicture { picture, gathered })
+        let files =
+            collected_files::with_contents(self.desired.program(), &self.executor.running.graph);
+        serde_json::to_value(RunningPicture { picture, files })
             .unwrap_or_else(|why| json!({"error": why.to_string()}))
     }
 

@@ -8,6 +8,7 @@ use serde_json::json;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::socket::{self, Request};
+use crate::agent::collected_files::CollectedFiles;
 use crate::agent::deploys::DryRun;
 use crate::agent::executor::since_1970;
 use crate::agent::undo::Waiting;
@@ -63,6 +64,10 @@ impl Answerer {
         match query {
             Query::Status => self.topic(Topic::Status).await,
             Query::Collect => self.topic(Topic::Collect).await,
+            Query::CollectedFiles => {
+                let graph = self.topic(Topic::Graph).await?;
+                Ok(json!(serde_json::from_value::<CollectedFiles>(graph).unwrap_or_default()))
+            }
             Query::Events(selection) => Ok(json!(journal::read(selection).await)),
             Query::Copy { n, diff } => {
                 let folder = self.state_dir.clone();

@@ -18,8 +18,8 @@ use quorate_exchange::questions::Query;
 
 /// How long a host may take to answer one question.
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
-const NEEDS_DEPLOYER: &str = "Events and error messages need a deployer's login, because they can \
-    quote files and commands. Your login may only read the store.";
+const NEEDS_DEPLOYER: &str = "Events, error messages and the content of files need a deployer's \
+    login. Your login may only read the store.";
 
 /// The exports of one host, as `quorate exports list --json` prints them.
 pub(super) fn exports(all: &Exports, host: &str) -> Value {
@@ -61,6 +61,8 @@ async fn add_answers(
     let listing = Listing::deserialize(&listing).unwrap_or_default();
     answers["events"] = listing.events.iter().map(line).collect();
     answers["collect"] = ask(store, name, Query::Collect).await?;
+    // An agent of the previous generation does not know this question, but has answered the rest.
+    answers["files"] = ask(store, name, Query::CollectedFiles).await.unwrap_or_default();
     Ok(())
 }
 

@@ -3,6 +3,8 @@
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde_json::json;
+
 use crate::protocol::host_list::HostList;
 use quorate_base::facts;
 use quorate_base::ident::HostName;
@@ -13,7 +15,9 @@ use quorate_cluster::records::keys::{self as records, PerHost};
 use quorate_exchange::deploy::progress::KnownHost;
 use quorate_exchange::deploy::{self, DeployRecord};
 use quorate_exchange::exchange::Exports;
+use quorate_exchange::exchange::requests::listing::{self, ListFilter, StoredSite};
 use quorate_exchange::exchange::roster::{export_prefixes, roster_of};
+use quorate_protocol::snapshot::{EXPORTS_MAX, ExportReport};
 
 /// Why the copy may be out of date. Each variant has a sentence for the user.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,6 +44,7 @@ pub(super) struct Mirror {
     /// The record of a deploy at each step that this view has seen. The store keeps only the last.
     steps: BTreeMap<(u64, u32), DeployRecord>,
     exports: OnceCell<Exports>,
+    export_reports: OnceCell<Vec<ExportReport>>,
 }
 
 impl Mirror {
@@ -88,6 +93,7 @@ impl Mirror {
         }
         if export_prefixes().contains(&prefix) {
             self.exports.take();
+            self.export_reports.take();
         }
         self.current.insert(prefix);
     }
@@ -142,6 +148,17 @@ impl Mirror {
     pub(super) fn exports(&self) -> &Exports {
         let read = || roster_of(export_prefixes().map(|prefix| self.below(&prefix))).exports();
         self.exports.get_or_init(read)
+    }
+
+    pub(super) fn export_reports(&self) -> &[ExportReport] {
+        self.export_reports.get_or_init(|| {
+            let prefixes = export_prefixes();
+            let [records, publishers, presences, hosts] = prefixes.map(|it| self.below(&it));
+            let site = StoredSite { records, publishers, presences, hosts, ..Default::default() };
+            let listing = listing::list(&site, ListFilter { in_full: true, ..Default::default() });
+            let reports = listing.rows.iter().filter_map(|row| ExportReport::of_row(&json!(row)));
+            reports.take(EXPORTS_MAX).collect()
+        })
     }
 
     /// The step in which a deploy has reached a host, unless that was before this view began.

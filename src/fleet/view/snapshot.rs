@@ -87,7 +87,8 @@ impl<'a> Cluster<'a> {
         // The controller runs on the leader's host.
         let controller = self.mirror.value(&records::controller());
         let leader = controller.and_then(records::read::<ControllerRecord>).map(|it| it.host);
-        Snapshot { contact: Contact::Live, leader, hosts, deploys, ..Snapshot::default() }
+        let exports = self.mirror.export_reports().to_vec();
+        Snapshot { contact: Contact::Live, leader, hosts, deploys, exports, ..Snapshot::default() }
     }
 
     fn host(&self, name: &HostName, host: &KnownHost) -> HostReport {
@@ -114,6 +115,7 @@ impl<'a> Cluster<'a> {
             roles: record.roles.clone(),
             groups,
             collects_from: self.exporters(name, record),
+            files: record.files.clone(),
             exports: offers.map(|offer| offer.count).sum(),
             drained: record.drained || status.paused.as_ref().is_some_and(|pause| pause.drain),
             deploy: status.id,

@@ -16,6 +16,7 @@ use crate::generation::{self, GENERATION};
 use crate::questions::Willingness;
 use crate::turns::TurnReport;
 use quorate_base::ident::{HostName, Lenient};
+use quorate_protocol::snapshot::FileReport;
 pub use quorate_protocol::status::{
     DeployStatus, FAILED_MAX, Missing, Obstacle, Pause, Problem, RejectedDeploy, WHY_MAX,
 };
@@ -91,6 +92,9 @@ pub struct ConvergenceRecord {
     /// The same for the channels, kinds and names of the exports that its rules select.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub selects: Option<BTreeSet<String>>,
+    /// The first of the files that it makes from exports.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub files: Vec<FileReport>,
     /// Whether a `pkg` has been running for some time.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_installing: bool,
@@ -142,6 +146,7 @@ impl ConvergenceRecord {
             groups: Vec::new(),
             collects_from: None,
             selects: None,
+            files: Vec::new(),
             is_installing: false,
             drained: false,
         }
