@@ -27,6 +27,8 @@ pub(crate) const EMPTY_GRAPH: &str = "graph: site\n";
 pub(crate) const START_SCRIPT: &str = "/etc/quorate/start";
 /// The site that is the first example everywhere, from the repository's root.
 pub const FIRST_SITE: &str = "examples/hello/site";
+/// The name of its graph.
+pub(crate) const FIRST_GRAPH: &str = "hello";
 /// Where a joining node finds its token.
 pub const TOKEN: &str = "/etc/quorate/token";
 /// The agent's state directory in a node.

@@ -1,6 +1,6 @@
 //! `cargo xtask book picture`: renews the picture of the README from a real run.
 //!
-//! It starts the first site, deploys a change, kills a web server, and takes a screenshot of
+//! It starts the first site, adds a host, cuts another one off, and takes a screenshot of
 //! `cluster view`.
 
 use std::io::{BufRead as _, BufReader};
@@ -18,17 +18,19 @@ use nix::unistd::Pid;
 const FILE: &str = "docs/view.png";
 /// The name of the cluster, which the picture shows.
 const CLUSTER: &str = "picture";
-const WINDOW: View = View { name: "readme", size: (1200, 660), phone: false, dark: false };
+const WINDOW: View = View { name: "readme", size: (1280, 600), phone: false, dark: false };
 /// How long the page may take to show a state. It is long enough for a busy machine.
 const STATE_LIMIT: Duration = Duration::from_secs(120);
 /// The pause between two looks at the page.
 const LOOK_PAUSE: Duration = Duration::from_millis(200);
-/// An expression for the hosts that the page shows with an arrow to h1.
-const ARROWS: &str = "[...document.querySelectorAll('.flow')].map((it) => it.dataset.from).join()";
-/// An expression that is true once the page has told of the repair.
-const IS_REPAIRED: &str = "document.querySelector('.story').textContent.includes('restores exec')";
-/// An expression that is true while all hosts are healthy.
-const IS_CALM: &str = "document.querySelectorAll('li[data-health=healthy]').length == 3";
+/// An expression for the hosts that have an export in the store.
+const EXPORTERS: &str =
+    "[...document.querySelectorAll('.exports [data-from]')].map((it) => it.dataset.from).join()";
+/// An expression that is true once only the page of h3 itself lists h3.
+const IS_H3_DROPPED: &str =
+    "document.querySelector('.hosts').textContent.split('from h3').length == 2";
+/// An expression that is true once nothing travels any more.
+const IS_STILL: &str = "!document.querySelector('.parcel')";
 /// An expression that is true while the page shows its newest step.
 const IS_CURRENT: &str = "Boolean(document.querySelector('.story li:last-child.here'))";
 
@@ -54,7 +56,7 @@ fn watch(tab: &mut Tab) -> anyhow::Result<Vec<u8>> {
     let picture = output.read_line(&mut line).map_err(Into::into).and_then(|_| {
         let link: serde_json::Value = serde_json::from_str(&line)?;
         tab.go(link["local_url"].as_str().context("`cluster view` has printed no link")?)?;
-        kill_web_server(tab)
+        split_network(tab)
     });
 
     kill(Pid::from_raw(viewer.id().cast_signed()), Signal::SIGINT)?;
@@ -62,12 +64,13 @@ fn watch(tab: &mut Tab) -> anyhow::Result<Vec<u8>> {
     picture
 }
 
-/// Gives the page some history, and returns its picture after a web server has been repaired.
-fn kill_web_server(tab: &mut Tab) -> anyhow::Result<Vec<u8>> {
-    await_page(tab, &format!("{ARROWS} == 'h2,h3'"))?;
-    run_cluster(&["deploy", "examples/hello/changed", "--steps", "1,all"])?;
-    run_cluster(&["exec", "h2", "--", "kill $(cat /tmp/hello-h2/pid)"])?;
-    await_page(tab, &format!("{IS_REPAIRED} && {ARROWS} == 'h2,h3' && {IS_CALM} && {IS_CURRENT}"))?;
+/// Gives the page some history, and returns its picture after the export of h3 has expired.
+fn split_network(tab: &mut Tab) -> anyhow::Result<Vec<u8>> {
+    await_page(tab, &format!("{EXPORTERS} == 'h1,h2,h3'"))?;
+    run_cluster(&["node", "add"])?;
+    await_page(tab, &format!("{EXPORTERS} == 'h1,h2,h3,h4' && {IS_CURRENT}"))?;
+    run_cluster(&["isolate", "h3"])?;
+    await_page(tab, &format!("{IS_H3_DROPPED} && {IS_CURRENT} && {IS_STILL}"))?;
     tab.picture(WINDOW, WINDOW.size.1.into())
 }
 

@@ -40,22 +40,15 @@ fn fetch(link: &str) -> Result<String, ureq::Error> {
     client.get(link).call()?.body_mut().read_to_string()
 }
 
-/// Waits until the collected page lists exactly these web servers, and each of its entries contains
-/// `text`. Returns their addresses.
+/// Waits until the collected page has this greeting of exactly these hosts.
 #[track_caller]
-pub(super) fn await_page(link: &str, wanted: &[&str], text: &str) -> Vec<String> {
+pub(super) fn await_page(link: &str, hosts: &[&str], greeting: &str) {
+    let wanted = Vec::from_iter(hosts.iter().map(|host| format!("<p>{greeting} from {host}</p>")));
     eventually(|| {
         let page = fetch(link).map_err(|why| why.to_string())?;
-        let entries = page
-            .lines()
-            .filter(|line| line.contains(text))
-            .filter_map(|line| line.strip_circumfix("<p>", "</p>")?.split_once(" at "));
-        let (hosts, addresses): (Vec<&str>, Vec<&str>) = entries.unzip();
-        if hosts != wanted {
-            return Err(format!("{wanted:?} in {page}"));
-        }
-        Ok(addresses.into_iter().map(str::to_owned).collect())
-    })
+        let entries = Vec::from_iter(page.lines().filter(|line| line.starts_with("<p>")));
+        if entries == wanted { Ok(()) } else { Err(format!("{wanted:?} in {page}")) }
+    });
 }
 
 /// Starts a command that serves a page, fetches the page, and presses Ctrl-C.
@@ -70,9 +63,9 @@ fn assert_serves_a_page(mut command: Command) {
     assert!(page.unwrap().starts_with("<!doctype html>"));
 }
 
-/// Runs the README's commands for `cluster`. Returns the addresses of the web servers.
-fn follow_readme(demo: &Named) -> Vec<String> {
-    let (mut link, mut addresses, mut verbs) = (String::new(), Vec::new(), Vec::new());
+/// Runs the README's commands for `cluster`. Returns the link to the page.
+fn follow_readme(demo: &Named) -> String {
+    let (mut link, mut verbs) = (String::new(), Vec::new());
     for line in commands() {
         let Some(rest) = line.strip_prefix("cargo xtask cluster ") else { continue };
         let words = shlex::split(rest).unwrap();
@@ -94,26 +87,17 @@ fn follow_readme(demo: &Named) -> Vec<String> {
                 let (start, _) = shown.split_once("http://").unwrap();
                 let (_, rest) = text.split_once(start).unwrap_or_else(|| panic!("{text}"));
                 link = rest.trim().to_owned();
-                addresses = await_page(&link, &["h2", "h3"], "says Hello");
+                await_page(&link, &["h1", "h2", "h3"], "Hello");
                 let log = demo.expect(0, &["logs"]);
                 assert!(!log.contains("stopping") && !text.contains("restarted"), "{log}");
             }
-            "exec" => {
-                demo.until(&[
-                    "exec",
-                    "h2",
-                    "--",
-                    "quorate events | grep -c 'exec.server' | grep 2",
-                ]);
-                await_page(&link, &["h2", "h3"], "");
-            }
-            "kill" => drop(await_page(&link, &["h3"], "")),
-            "start" => drop(await_page(&link, &["h2", "h3"], "")),
+            "node" | "start" => await_page(&link, &["h1", "h2", "h3", "h4"], "Hello"),
+            "kill" => await_page(&link, &["h1", "h2", "h3"], "Hello"),
             _ => assert!(fetch(&link).is_err(), "the page outlives its cluster"),
         }
     }
-    assert_eq!(verbs, ["up", "deploy", "exec", "kill", "start", "view", "down"]);
-    addresses
+    assert_eq!(verbs, ["up", "deploy", "node", "kill", "start", "view", "down"]);
+    link
 }
 
 /// The command of a line at the README's beginning.
@@ -167,8 +151,8 @@ fn engine_first_screen_of_the_readme_works() {
 #[test]
 #[ignore = "needs etcd"]
 fn first_site_of_plain_processes_listens_only_on_loopback() {
-    let addresses = follow_readme(&Named::local("t-readme"));
-    assert!(addresses.iter().all(|address| address.starts_with("127.")), "{addresses:?}");
+    let link = follow_readme(&Named::local("t-readme"));
+    assert!(link.starts_with("http://127."), "{link}");
 }
 
 // tier: long
@@ -218,4 +202,26 @@ fn own_graph_file_takes_precedence_over_deploys() {
     for host in ["h1", "h2", "h3"] {
         runs(host, "deployed");
     }
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn cluster_grows_and_its_commands_name_the_faults() {
+    let demo = Named::local("t-grow");
+    let site = lab::paths::root().join(lab::project::FIRST_SITE);
+    let text = demo.expect(0, &["up", "--nodes", "1", "--deploy", site.to_str().unwrap()]);
+    let link = text.lines().find_map(|line| line.strip_prefix("open      ")).expect(&text);
+
+    demo.expect(0, &["up", "--nodes", "3", "--wait", "120s"]);
+    await_page(link, &["h1", "h2", "h3"], "Hello");
+    assert!(demo.expect(0, &["exec", "h1", "--", "quorate cluster status"]).contains("3 of 3 up"));
+    assert!(demo.expect(0, &["up", "--nodes", "3"]).contains("unchanged"));
+
+    demo.expect(0, &["stop", "h3"]);
+    assert!(demo.expect(1, &["status"]).contains(" start h3\n"));
+    let own = demo.folder().join("own.yaml");
+    std::fs::write(&own, "language: 3\ngraph: mine\n").unwrap();
+    let text = demo.expect(0, &["deploy", own.to_str().unwrap()]);
+    assert!(text.contains(" start h3\n") && !text.contains("http://"), "{text}");
+    assert!(fetch(link).is_err(), "the page outlives its site");
 }

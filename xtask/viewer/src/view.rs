@@ -57,8 +57,6 @@ struct Running {
     output: Option<(tokio::net::unix::pipe::Receiver, Vec<u8>)>,
     /// Gets the message of a failure. `None` if the command starts the cluster.
     answer: Option<Answer>,
-    /// The exit code that needs no message.
-    expected: u8,
 }
 
 impl Session<'_> {
@@ -67,7 +65,7 @@ impl Session<'_> {
         if self.request.exists {
             self.say_how_to_end();
         } else {
-            self.start(&format!("cluster up --deploy {FIRST_SITE}"), 0, None)?;
+            self.start(&format!("cluster up --deploy {FIRST_SITE}"), None)?;
         }
         loop {
             tokio::select! {
@@ -94,13 +92,13 @@ impl Session<'_> {
 
     fn click(&mut self, click: Click) -> anyhow::Result<()> {
         match self.narrator.button(&click, self.running.is_some()) {
-            Ok(button) => self.start(&button.command, button.exit, Some(click.answer))?,
+            Ok(button) => self.start(&button.command, Some(click.answer))?,
             Err(refusal) => drop(click.answer.send(Err(refusal))),
         }
         Ok(())
     }
 
-    fn start(&mut self, line: &str, expected: u8, answer: Option<Answer>) -> anyhow::Result<()> {
+    fn start(&mut self, line: &str, answer: Option<Answer>) -> anyhow::Result<()> {
         let mut command = Command::new(paths::program()?);
         command.args(line.split(' ')).current_dir(paths::root()).stdin(Stdio::null());
         let engine = self.request.engine.as_choice();
@@ -117,15 +115,14 @@ impl Session<'_> {
         }
         // In a group of its own, the command gets only one signal for a Ctrl-C: ours.
         let child = command.process_group(0).spawn()?;
-        self.running = Some(Running { child, output, answer, expected });
+        self.running = Some(Running { child, output, answer });
         self.narrator.note(format!("cargo xtask {line}"));
         Ok(())
     }
 
     /// Returns an exit code if the cluster could not be started.
     fn end(&mut self, code: u8) -> Option<ExitCode> {
-        let Running { output, answer, expected, .. } = self.running.take()?;
-        let code = if code == expected { 0 } else { code };
+        let Running { output, answer, .. } = self.running.take()?;
         if code != 0 {
             self.narrator.note(String::new());
         }

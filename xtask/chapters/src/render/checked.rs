@@ -78,7 +78,7 @@ pub(crate) fn summary(chapter: &Chapter, record: &CheckRecord) -> String {
     text
 }
 
-/// The [`summary`] as a paragraph of HTML.
+/// One short line of HTML that opens to show the [`summary`].
 pub(super) fn summary_html(chapter: &Chapter, record: &CheckRecord) -> String {
     let mut text = summary(chapter, record);
     if chapter.is_recorded {
@@ -88,7 +88,18 @@ pub(super) fn summary_html(chapter: &Chapter, record: &CheckRecord) -> String {
             }
         }
     }
-    format!("<p class=\"checked\" style=\"{SMALL}\">{}</p>", escape(&text))
+    let has_run = record.blocks.iter().any(|block| block.result != BlockResult::NotRun);
+    let line = match &record.circumstances {
+        _ if !has_run => "Not checked".to_owned(),
+        Some(known) if record.has_passed => format!("Checked on {}", known.date),
+        Some(_) => "Did not pass its check".to_owned(),
+        None => "Recorded on real hosts".to_owned(),
+    };
+    format!(
+        "<details class=\"checked\" style=\"{SMALL}\"><summary>{}</summary>{}</details>",
+        escape(&line),
+        escape(&text)
+    )
 }
 
 /// Whether readers see the block with one of the [`MARKS`], if it has passed.

@@ -75,7 +75,8 @@ impl Global {
 pub(crate) enum Verb {
     /// Start a cluster and wait until it is ready
     ///
-    /// If the cluster already exists, only its missing nodes are started.
+    /// If the cluster exists, its missing nodes are started, and a larger --nodes adds more.
+    #[command(alias = "create")]
     Up(Box<Up>),
     /// Show the state of each node
     ///
@@ -95,6 +96,7 @@ pub(crate) enum Verb {
     /// If the command is a single argument, it is passed to `sh -c`.
     Exec(Exec),
     /// Open a shell in a node
+    #[command(alias = "ssh")]
     Shell {
         /// The node
         #[arg(value_name = "H")]

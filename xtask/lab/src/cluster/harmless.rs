@@ -10,21 +10,26 @@ use regex::bytes::Regex;
 
 use crate::engine::Engine;
 use crate::paths::Exit;
-use crate::project::{EMPTY_GRAPH, FIRST_SITE, SITE_FILE};
+use crate::project::{EMPTY_GRAPH, FIRST_GRAPH, FIRST_SITE, SITE_FILE};
 
 /// The examples whose files such nodes take.
 pub(super) const EXAMPLES: [&str; 2] = ["hello", "etcd1"];
 
-/// The line that names the graph in each variant of these examples.
+/// The line that names the graph of a file.
 static GRAPH_LINE: LazyLock<Regex> = LazyLock::new(|| {
-    let name = "hello(-changed|-broken)?|etcd1[a-e]";
-    let line = format!(r#"(?mR)^\x{{feff}}?graph: +["']?({name})["']?([ \t]+(#.*)?)?$"#);
-    Regex::new(&line).expect("the pattern is a constant")
+    let line = r#"(?mR)^\x{feff}?graph: +["']?([\w-]+)["']?([ \t]+(#.*)?)?$"#;
+    Regex::new(line).expect("the pattern is a constant")
 });
+
+/// The name after `graph:`.
+pub(super) fn graph_name(graph_file: &[u8]) -> Option<&str> {
+    str::from_utf8(GRAPH_LINE.captures(graph_file)?.get(1)?.as_bytes()).ok()
+}
 
 /// Whether a graph file belongs to one of the [`EXAMPLES`].
 pub(super) fn is_example(graph_file: &[u8]) -> bool {
-    GRAPH_LINE.is_match(graph_file)
+    let name = graph_name(graph_file).unwrap_or_default();
+    name == FIRST_GRAPH || matches!(name.strip_prefix("etcd1"), Some("a" | "b" | "c" | "d" | "e"))
 }
 
 /// Fails unless the nodes take any site, or `what` is harmless.
@@ -72,8 +77,6 @@ mod tests {
     fn each_variant_of_the_two_examples_is_known() {
         for path in [
             "examples/hello/site/site.yaml",
-            "examples/hello/changed/site.yaml",
-            "examples/hello/broken/site.yaml",
             "examples/etcd1/etcd1a.yaml",
             "examples/etcd1/etcd1e.yaml",
             "book/src/edits/etcd1/uncorrected.yaml",

@@ -432,8 +432,12 @@ async fn bring_up(
     }
     let lock = lock::lock(&global.name)?;
     let mut image = image::prepare(engine, &up.given(), up.shape.debian().as_ref(), ui).await?;
-    let wanted = up.wanted(&global.name, (&image.tag, &image.key));
+    let mut wanted = up.wanted(&global.name, (&image.tag, &image.key));
     let mut listed = nodes::up::sweep(engine, &wanted.cluster).await?;
+    let asked_voters = wanted.voters;
+    if !up.recreate {
+        wanted.keep_fewer_voters_of(&listed);
+    }
     if !up.recreate && nodes::marker::restore_network(engine, &global.name, &listed, ui).await? {
         listed = find::all(engine).await?;
     }
@@ -442,7 +446,20 @@ async fn bring_up(
         listed = find::all(engine).await?;
     }
     let steps = plan::plan(&wanted, &listed).map_err(|c| c.into_error(&wanted.cluster))?;
+    let wait = nodes::wait::Wait::of_flags(up.wait, up.no_wait);
+    let mut manner = UpOptions {
+        wait,
+        keep_on_failure: up.keep_on_failure,
+        goal: status::Goal::All,
+        parallel: usize::from(up.parallel),
+        files: BTreeMap::new(),
+        logs: None,
+    };
     if steps.is_empty() {
+        let view = await_quorum(engine, &wanted, &manner, (stop, ui)).await?;
+        if nodes::resize::grow_voters(engine, &view, asked_voters, (wait, ui)).await? {
+            return Ok(false);
+        }
         let nodes = counted(wanted.nodes.into(), "node");
         ui.line("unchanged", &format!(" {nodes} with the same image and options"));
         if global.json {
@@ -460,22 +477,20 @@ async fn bring_up(
     }
     let loaded = stop.race(image::ensure(engine, &mut image, ui)).await?;
     image::report(ui, &image, &loaded, start);
-    let wait = nodes::wait::Wait::of_flags(up.wait, up.no_wait);
-    let mut files = BTreeMap::new();
     if up.is_for_deploys() && wanted.agent == Agent::Switchable {
         for host in wanted.names() {
-            files.insert(host, graph_source::without_graph_file());
+            manner.files.insert(host, graph_source::without_graph_file());
         }
     }
-    let manner = UpOptions {
-        wait,
-        keep_on_failure: up.keep_on_failure,
-        goal: status::Goal::All,
-        parallel: usize::from(up.parallel),
-        files,
-        logs: None,
-    };
-    let made = nodes::up::up(engine, &wanted, &manner, stop, ui).await?;
+    let mut made = nodes::up::up(engine, &wanted, &manner, stop, ui).await?;
+    if asked_voters > wanted.voters {
+        let view =
+            status::look::view(engine, &global.name, &find::cluster(engine, &global.name).await?)
+                .await;
+        nodes::resize::grow_voters(engine, &view, asked_voters, (wait, ui)).await?;
+        let ours = find::cluster(engine, &global.name).await?;
+        made.view = Some(status::look::view(engine, &global.name, &ours).await);
+    }
     nodes::example::put(engine, &global.name, up.described.as_ref(), ui).await?;
     drop(lock);
     let view = match made.view {
@@ -489,6 +504,28 @@ async fn bring_up(
     Ok(true)
 }
 
+/// Looks at a cluster whose nodes all run, and fails unless it has or gets a quorum.
+async fn await_quorum(
+    engine: &Engine,
+    wanted: &Wanted,
+    manner: &UpOptions,
+    (stop, ui): (&Stop, &Ui),
+) -> anyhow::Result<status::View> {
+    let ours = find::cluster(engine, &wanted.cluster).await?;
+    let view = status::look::view(engine, &wanted.cluster, &ours).await;
+    if view.has_quorum() {
+        return Ok(view);
+    }
+    // No waiting repairs a partition.
+    if !view.cuts.is_empty() || manner.wait.is_none() {
+        let mut parts = vec![format!("cluster {} has no quorum", wanted.cluster)];
+        parts.extend(view.fault_advice());
+        return Err(Exit::error(Exit::FAILED, parts.join(": ")));
+    }
+    nodes::up::wait_for(engine, wanted, manner, (stop, ui)).await?;
+    Ok(status::look::view(engine, &wanted.cluster, &ours).await)
+}
+
 /// The subcommand that `up` suggests. `None` if a deploy follows anyway.
 fn next_step(up: &Up, wanted: &Wanted) -> Option<String> {
     if up.deploy.is_some() {
@@ -496,7 +533,7 @@ fn next_step(up: &Up, wanted: &Wanted) -> Option<String> {
     }
     Some(match wanted.agent {
         Agent::Manual => "shell h1".to_owned(),
-        // The first site needs busybox, which Debian nodes lack.
+        // The page of the first site needs busybox, which Debian nodes lack.
         Agent::Switchable if up.described.is_none() && wanted.debian => "deploy DIR".to_owned(),
         Agent::Switchable if up.described.is_none() => format!("deploy {FIRST_SITE}"),
         _ => SHOW_STATUS.to_owned(),
@@ -520,7 +557,7 @@ fn print_made(view: &status::View, next: Option<&str>, global: &Global, ui: &Ui)
 async fn plan(engine: &Engine, global: &Global, up: &Up, ui: &Ui) -> anyhow::Result<ExitCode> {
     let listed = find::all(engine).await?;
     let planned = image::planned(engine, &up.given(), up.shape.debian().as_ref(), ui).await?;
-    let (wanted, first) = match planned {
+    let (mut wanted, first) = match planned {
         Planned::Known(image) => (up.wanted(&global.name, (&image.tag, &image.key)), Vec::new()),
         Planned::Unknown(mut steps) => {
             // The new image is not built yet, so the plan cannot tell whether existing nodes are up
@@ -535,6 +572,9 @@ async fn plan(engine: &Engine, global: &Global, up: &Up, ui: &Ui) -> anyhow::Res
             (up.wanted(&global.name, ("the new image", there.unwrap_or_default())), steps)
         }
     };
+    if !up.recreate {
+        wanted.keep_fewer_voters_of(&listed);
+    }
     print_plan(&wanted, &listed, (up, first), global.json)
 }
 

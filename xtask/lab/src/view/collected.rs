@@ -1,4 +1,4 @@
-//! What a host has made of the exports of others: the labels of its arrows, and its gathered files.
+//! The files that a host has made from exports, as far as the dashboard shows them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
@@ -8,22 +8,17 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::details::without_secrets;
-use super::observation::plain;
+use super::observation::{is_default, plain};
+use quorate_protocol::snapshot::FileReport;
 
 /// Prints what [`Collected::read`] expects. The arguments select the agent. The empty line shows
 /// that the command has started.
-pub(super) const QUESTIONS: &str = r#"echo
-timeout -s KILL 10 quorate collect explain --json "$@" &&
-timeout -s KILL 10 quorate graph --json "$@""#;
+pub(super) const QUESTION: &str = r#"echo; timeout -s KILL 10 quorate graph --json "$@""#;
 
-/// How many exporting hosts get a label. With more, the picture has no arrow for each.
-const EXPORTERS_MAX: usize = 12;
-/// How many exports of one host a label can name.
-const EXPORTS_MAX: usize = 3;
-/// How many gathered files of one host the picture has.
-const FILES_MAX: usize = 2;
+/// How many files of one host the dashboard has.
+pub(super) const FILES_MAX: usize = 6;
 /// How many lines of a file it shows, and how many characters of a line.
-const LINES_MAX: usize = 5;
+const LINES_MAX: usize = 6;
 const LINE_MAX: usize = 120;
 /// Stands for what is left out.
 const MORE: &str = "…";
@@ -35,56 +30,78 @@ static ADDRESS: LazyLock<Regex> =
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Collected {
-    /// The exports that it uses, by exporting host.
+    /// The exports that it uses, by exporting host. Only recordings of 0.10 have this, and they
+    /// have no list of the store's exports.
+    #[serde(skip_serializing_if = "is_default")]
     pub(super) exports: BTreeMap<String, Vec<String>>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(skip_serializing_if = "is_default")]
     pub(super) files: Vec<FileExcerpt>,
 }
 
-/// A part of a gathered file.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// A part of a collected file.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub(super) struct FileExcerpt {
     pub(super) id: String,
-    path: String,
-    /// `None` if the agent keeps the content to itself.
-    lines: Option<Vec<String>>,
+    pub(super) path: String,
+    /// Whether it comes from one export. Otherwise a rule gathers it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) is_single: bool,
+    /// `None` if the content is private or unknown.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) lines: Option<Vec<String>>,
+    /// If the content is unknown: the first hosts that have entries in the file.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) from: Vec<String>,
+    /// The number of further such hosts.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) others: usize,
 }
 
-impl Collected {
-    /// Reads the output of [`QUESTIONS`]. `None` unless it is complete.
-    pub(super) fn read(output: &[u8]) -> Option<Collected> {
-        let mut documents = serde_json::Deserializer::from_slice(output).into_iter::<Value>();
-        let decisions = documents.next()?.ok()?;
-        let graph = documents.next()?.ok()?;
-        let text = |value: &Value| plain(value.as_str().unwrap_or_default());
+impl FileExcerpt {
+    /// A file of a real host.
+    pub(super) fn of_report(report: &FileReport) -> FileExcerpt {
+        FileExcerpt {
+            id: plain(&report.id),
+            path: plain(&report.path),
+            from: report.from.iter().map(|host| plain(host)).collect(),
+            others: report.hosts.saturating_sub(report.from.len()),
+            ..FileExcerpt::default()
+        }
+    }
 
-        let mut exports: BTreeMap<String, Vec<String>> = BTreeMap::new();
-        for decision in decisions["exports"].as_array()? {
-            if decision["state"] == "claimed" {
-                let id = format!("{}[{}]", text(&decision["kind"]), text(&decision["name"]));
-                exports.entry(text(&decision["from"])).or_default().push(id);
-            }
-        }
-        for ids in exports.values_mut().filter(|ids| ids.len() > EXPORTS_MAX) {
-            ids.truncate(EXPORTS_MAX);
-            ids.push(MORE.to_owned());
-        }
-
-        let exporters = BTreeSet::from_iter(exports.keys().map(String::as_str));
-        let mut files = Vec::new();
-        for file in graph["gathered"].as_array().into_iter().flatten().take(FILES_MAX) {
-            let lines = file["content"].as_str().map(|content| excerpt(content, &exporters));
-            files.push(FileExcerpt { id: text(&file["id"]), path: text(&file["path"]), lines });
-        }
-        if exports.len() > EXPORTERS_MAX {
-            exports.clear();
-        }
-        Some(Collected { exports, files })
+    /// The last part of the path.
+    pub(super) fn name(&self) -> &str {
+        self.path.rsplit('/').next().unwrap_or_default()
     }
 }
 
-/// Selects the lines that come from the exports, and the line above them. Such a line usually names
-/// an exporting host or an address. If none does, the end of the file is the best guess.
+impl Collected {
+    /// Reads the output of [`QUESTION`]. `None` unless it is complete.
+    pub(super) fn read(output: &[u8]) -> Option<Collected> {
+        let graph: Value = serde_json::from_slice(output).ok()?;
+        let items = |key: &str| graph[key].as_array().into_iter().flatten();
+        let text = |value: &Value| plain(value.as_str().unwrap_or_default());
+
+        let mut files = Vec::new();
+        for file in items("gathered").chain(items("collected")).take(FILES_MAX) {
+            let resource = items("resources").find(|resource| resource["id"] == file["id"]);
+            let exporters = resource.and_then(|resource| resource["from"].as_array());
+            let exporters = exporters.into_iter().flatten().filter_map(Value::as_str).collect();
+            files.push(FileExcerpt {
+                id: text(&file["id"]),
+                path: text(&file["path"]),
+                is_single: items("collected").any(|single| single["id"] == file["id"]),
+                lines: file["content"].as_str().map(|content| excerpt(content, &exporters)),
+                ..FileExcerpt::default()
+            });
+        }
+        Some(Collected { files, ..Collected::default() })
+    }
+}
+
+/// Selects the lines that come from the exports. Such a line usually names an exporting host or an
+/// address. If none does, the end of the file is the best guess.
 fn excerpt(content: &str, exporters: &BTreeSet<&str>) -> Vec<String> {
     let content = without_secrets(content);
     let lines = Vec::from_iter(content.lines().map(str::trim).filter(|line| !line.is_empty()));
@@ -94,16 +111,19 @@ fn excerpt(content: &str, exporters: &BTreeSet<&str>) -> Vec<String> {
     };
     let first = lines.iter().position(names_exporter);
     let first = first.or_else(|| lines.iter().position(|line| ADDRESS.is_match(line)));
-    let start = first.map_or(lines.len().saturating_sub(LINES_MAX), |at| at.saturating_sub(1));
+    let start = first.unwrap_or(lines.len().saturating_sub(LINES_MAX));
 
-    let mut shown = Vec::new();
-    for line in lines.iter().skip(start).take(LINES_MAX) {
-        shown.push(plain(&String::from_iter(line.chars().take(LINE_MAX))));
-    }
+    let mut shown = Vec::from_iter(lines[start..].iter().take(LINES_MAX).map(|it| shortened(it)));
     if start + LINES_MAX < lines.len() {
-        shown[LINES_MAX - 1] = MORE.to_owned();
+        let left_out = lines.len() - start - (LINES_MAX - 1);
+        shown[LINES_MAX - 1] = format!("{MORE} {left_out} more lines");
     }
     shown
+}
+
+/// One line of limited length.
+pub(super) fn shortened(text: &str) -> String {
+    plain(&String::from_iter(text.chars().take(LINE_MAX)))
 }
 
 #[cfg(test)]
@@ -113,25 +133,19 @@ mod tests {
     use super::*;
 
     fn read(content: Value) -> Collected {
-        let export =
-            |from, state| json!({"kind": "value", "name": "a", "from": from, "state": state});
-        let decisions = json!({"exports": [export("h2", "claimed"), export("h3", "unmatched")]});
-        let graph =
-            json!({"gathered": [{"id": "file[page]", "path": "/page", "content": content}]});
-        Collected::read(format!("\n{decisions}\n{graph:#}\n").as_bytes()).unwrap()
+        let graph = json!({
+            "resources": [{"id": "file[page]", "from": ["h2"]}],
+            "gathered": [{"id": "file[page]", "path": "/page", "content": content}],
+        });
+        Collected::read(format!("\n{graph:#}\n").as_bytes()).unwrap()
     }
 
     #[test]
-    fn only_collected_exports_label_an_arrow() {
-        assert_eq!(json!(read(Value::Null).exports), json!({"h2": ["value[a]"]}));
-    }
-
-    #[test]
-    fn excerpt_begins_above_the_first_collected_line() {
+    fn excerpt_begins_at_the_first_collected_line() {
         for (content, lines) in [
-            ("a\nb\n\n  server h2\nc\n", vec!["b", "server h2", "c"]),
-            ("a\nb\n10.0.0.2\n1\n2\n3\n4\n", vec!["b", "10.0.0.2", "1", "2", MORE]),
-            ("h22\n1\n2\n3\n4\n\u{1b}\n", vec!["1", "2", "3", "4", "\u{fffd}"]),
+            ("a\nb\n\n  server h2\nc\n", vec!["server h2", "c"]),
+            ("a\n1.0.0.2\n1\n2\n3\n4\n5\n6", vec!["1.0.0.2", "1", "2", "3", "4", "… 2 more lines"]),
+            ("h22\n0\n1\n2\n3\n4\n\u{1b}\n", vec!["0", "1", "2", "3", "4", "\u{fffd}"]),
             ("h2 AGE-SECRET-KEY-1ABC\n", vec!["h2 [hidden]"]),
             ("", vec![]),
         ] {
@@ -141,6 +155,6 @@ mod tests {
 
     #[test]
     fn incomplete_answer_is_ignored() {
-        assert_eq!(Collected::read(b"\n{\"exports\": []}\n"), None);
+        assert_eq!(Collected::read(b"\n{\"resources\": ["), None);
     }
 }

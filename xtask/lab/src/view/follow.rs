@@ -12,11 +12,12 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{AbortHandle, JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::collected::{self, Collected};
 use super::node;
 use super::observation::{
-    Action, Cause, Kind, Observation, Power, Role, Settings, Status, VERSION, What, event_of,
+    Action, Cause, Kind, Observation, Power, Role, STATUS_LAG, Settings, Status, VERSION, What,
+    event_of,
 };
+use super::questions::{NodeFaults, Questioner};
 use crate::cluster::inside::command;
 use crate::cluster::plan::{Listed, cuts, names};
 use crate::cluster::{find, lock};
@@ -28,7 +29,7 @@ const QUEUE: usize = 1_024;
 /// The command in a node ends after this many seconds, so a killed toolkit leaves nothing for long.
 const LIFETIME: &str = "600";
 /// The longest line of an agent. A status with 10,000 resources has about 3 MB.
-const LINE_MAX: usize = 64 << 20;
+pub(super) const LINE_MAX: usize = 64 << 20;
 /// The shortest and the longest pause before an agent is asked again. Nothing tells the toolkit
 /// that an agent has opened its socket.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
@@ -76,6 +77,8 @@ impl Follower {
             ended: BTreeMap::new(),
             settings: None,
             cuts: BTreeSet::new(),
+            faults: watch::Sender::default(),
+            store_news: watch::Sender::default(),
         };
         let began = now_ms();
         watcher.look(0).await;
@@ -124,6 +127,9 @@ struct Watcher {
     ended: BTreeMap<String, Power>,
     settings: Option<Settings>,
     cuts: BTreeSet<(String, String)>,
+    faults: watch::Sender<NodeFaults>,
+    /// Says that the exports in the store may have changed.
+    store_news: watch::Sender<()>,
 }
 
 struct Node {
@@ -177,7 +183,15 @@ impl Watcher {
             self.look_at(numbered, container, t).await;
         }
         while self.tasks.try_join_next().is_some() {}
-        self.look_at_cuts(&ours, t).await
+        let next_end = self.look_at_cuts(&ours, t).await;
+
+        let down = self.nodes.iter().filter(|(_, node)| node.power != Power::Running);
+        let down = down.map(|(name, _)| name.clone()).collect();
+        let faults = NodeFaults { down, cuts: self.cuts.clone() };
+        if *self.faults.borrow() != faults {
+            self.faults.send_replace(faults);
+        }
+        next_end
     }
 
     fn settings_of(&self, ours: &Listed) -> Settings {
@@ -227,13 +241,15 @@ impl Watcher {
             let argv = words.chain(node::agent_flags(container)).map(str::to_owned).collect();
             let is_unlikely = node::is_foreign(container) && old.is_none();
             let (has_news, news) = watch::channel(());
-            let words = ["sh", "-c", collected::QUESTIONS, "sh"].into_iter();
-            let questions = words.chain(node::agent_flags(container)).map(str::to_owned).collect();
-            let collector = CollectingHost {
+            let (leads, leadership) = watch::channel(false);
+            let questioner = Questioner {
+                engine: self.engine.clone(),
+                container: id.clone(),
                 host: name.clone(),
                 numbered: numbered.clone(),
+                agent_flags: node::agent_flags(container).into_iter().map(str::to_owned).collect(),
+                mark: self.mark.clone(),
                 sender: self.sender.clone(),
-                request: ExecRequest { argv: questions, env: vec![self.mark.clone()] },
             };
             let agent = Agent {
                 host: name.clone(),
@@ -245,12 +261,18 @@ impl Watcher {
                 status: None,
                 sources: BTreeSet::new(),
                 has_news,
+                store_news: self.store_news.clone(),
+                leads,
+                member_id: None,
+                elected: 0,
             };
             let request = ExecRequest { argv, env: vec![self.mark.clone()] };
             let events = agent.follow(self.engine.clone(), id.clone(), request);
-            let answers = collector.follow(self.engine.clone(), id.clone(), news);
+            let store_news = self.store_news.subscribe();
+            let faults = self.faults.subscribe();
             reader = Some(self.tasks.spawn(async move {
-                tokio::join!(events, answers);
+                let store = questioner.follow_store(leadership, store_news, faults);
+                tokio::join!(events, questioner.follow_files(news), store);
             }));
         }
         self.nodes.insert(name, Node { id, power, since: t, reader });
@@ -288,7 +310,7 @@ impl Watcher {
     }
 }
 
-async fn send(sender: &mpsc::Sender<Observation>, t: u64, host: &str, what: What) {
+pub(super) async fn send(sender: &mpsc::Sender<Observation>, t: u64, host: &str, what: What) {
     // If nobody listens, the task is about to end.
     drop(sender.send(Observation { t, host: host.to_owned(), what }).await);
 }
@@ -312,6 +334,13 @@ struct Agent {
     sources: BTreeSet<String>,
     /// Says that the agent may now collect something else.
     has_news: watch::Sender<()>,
+    store_news: watch::Sender<()>,
+    /// Whether its host is the leader.
+    leads: watch::Sender<bool>,
+    /// The ID with which its etcd has asked for votes.
+    member_id: Option<String>,
+    /// When it has last won an election, in Unix milliseconds.
+    elected: u64,
 }
 
 impl Agent {
@@ -367,51 +396,31 @@ impl Agent {
         if is_collected && !self.sources.is_empty() {
             self.has_news.send_replace(());
         }
+        if event.action == Action::Candidate {
+            self.member_id = Some(event.subject.clone());
+        } else if event.action == Action::Elected && self.member_id.as_ref() == Some(&event.subject)
+        {
+            self.elected = stamp.0;
+            self.leads.send_replace(true);
+        }
+        if is_collected || event.kind == Kind::Export {
+            self.store_news.send_replace(());
+        }
         send(&self.sender, stamp.0, &self.host, What::Event(event)).await;
     }
 
     async fn report(&mut self, status: Status) {
+        let is_just_elected = now_ms() < self.elected + STATUS_LAG;
+        if *self.leads.borrow() != status.leads && !is_just_elected {
+            self.leads.send_replace(status.leads);
+        }
         if status.role != Role::NoAgent && self.sources != status.collects_from {
             self.sources.clone_from(&status.collects_from);
+            self.store_news.send_replace(());
             self.has_news.send_replace(());
         }
         if self.status.replace(status.clone()).as_ref() != Some(&status) {
             send(&self.sender, now_ms(), &self.host, What::Status(Box::new(status))).await;
         }
-    }
-}
-
-/// Asks a node what it collects. An answer may have to wait for the store, so the events of the
-/// node do not wait for it.
-struct CollectingHost {
-    host: String,
-    numbered: String,
-    sender: mpsc::Sender<Observation>,
-    request: ExecRequest,
-}
-
-impl CollectingHost {
-    async fn follow(self, engine: Engine, id: String, mut news: watch::Receiver<()>) {
-        let mut last = None;
-        while news.changed().await.is_ok() {
-            let Some(collected) = self.ask(&engine, &id).await else { continue };
-            if last.replace(collected.clone()).as_ref() != Some(&collected) {
-                send(&self.sender, now_ms(), &self.host, What::Collected(collected)).await;
-            }
-        }
-    }
-
-    async fn ask(&self, engine: &Engine, id: &str) -> Option<Collected> {
-        let mut starting = lock::freezing(&self.numbered).await.ok();
-        let mut pieces = engine.stream(id, self.request.clone()).await.ok()?;
-        let mut output = Vec::new();
-        while output.len() < LINE_MAX
-            && let Some(Ok(piece)) = pieces.next().await
-        {
-            // The first output shows that the command has started.
-            drop(starting.take());
-            output.extend(piece);
-        }
-        Collected::read(&output)
     }
 }

@@ -13,7 +13,7 @@ use super::collected::Collected;
 use super::error_text::unfolded;
 use quorate_protocol::Lenient;
 pub(super) use quorate_protocol::event::{Action, Cause, Event, Kind, word};
-use quorate_protocol::snapshot::Snapshot;
+use quorate_protocol::snapshot::{ExportReport, Snapshot};
 pub(super) use quorate_protocol::status::State;
 use quorate_protocol::status::{self, Problem, ResourceStatus};
 use quorate_protocol::verdict::WaitReason;
@@ -22,6 +22,9 @@ use quorate_protocol::verdict::WaitReason;
 pub(super) const VERSION: u32 = 1;
 /// How many resources of a host the picture has.
 pub(super) const RESOURCES_MAX: usize = 200;
+/// An agent probes the members once a second. So its status can name the old leader for this many
+/// milliseconds after an election.
+pub(super) const STATUS_LAG: u64 = 1_500;
 /// The longest text from a host, in characters.
 const TEXT_MAX: usize = 2_000;
 
@@ -56,6 +59,8 @@ pub enum What {
     Status(Box<Status>),
     /// What the rules of an agent collect.
     Collected(Collected),
+    /// The exports in the store of a test cluster.
+    Exports(Vec<ExportReport>),
     /// The store of a real cluster.
     Store(Box<Snapshot>),
     /// What has become of the site that the user edits. It replaces the last banner.
@@ -244,7 +249,7 @@ impl Resource {
     }
 }
 
-fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 

@@ -12,10 +12,21 @@ use crate::engine_cluster::{eventually, need_engine};
 
 /// The pages of quorate's book that have a recording, each with some of its sentences in order.
 const CLIPS: [(&str, &[&str]); 7] = [
-    ("index", &["h2 is killed", "h1 rewrites file[page]", "h1 collects from h2 again"]),
+    (
+        "index",
+        &[
+            "Deploy 1 is in the store, so",
+            "h4 exports value[greeting] to the store",
+            "h4's export has expired, so h1, h2 and h3 rewrite index.html",
+            "h3 is cut off",
+            "h3's export has expired",
+            "h3 can reach",
+            "no export expires",
+        ],
+    ),
     ("how-it-works", &["exec[health] fails on h2", "h3 never ran deploy 3"]),
-    ("three-nodes", &["h2 restores exec[server]", "h1 stops collecting from h2"]),
-    ("etcd1", &["h1 is killed", "h2 exports file[fileb]", "h1 collects file[fileb]"]),
+    ("three-nodes", &["h4 is killed", "h3 is cut off"]),
+    ("etcd1", &["h1 is killed", "h2 exports file[fileb]", "h1 collects fB"]),
     ("deploy", &["Step 1 of 3: h1", "Step 2 of 3: h2", "Deploy 3 is rolled back"]),
     (
         "failures",
@@ -23,15 +34,19 @@ const CLIPS: [(&str, &[&str]); 7] = [
             "h1 is killed",
             "asks for votes",
             "votes for",
-            "had no leader for",
+            "without one",
             "h1 is cut off",
-            "h1 restores file[page]",
+            "file[page] has drifted, so h1 restores it",
             "h1 can reach h2 and h3",
         ],
     ),
     (
         "web-farm",
-        &["h2 restores svc[nginx]", "validate[nginx -t] fails on h2", "never ran deploy 3"],
+        &[
+            "svc[nginx] has drifted, so h2 restores it",
+            "validate[nginx -t] fails on h2",
+            "never ran deploy 3",
+        ],
     ),
 ];
 
@@ -81,23 +96,21 @@ fn engine_clips_play_from_files_and_without_scripts() {
         let rest =
             parts.iter().try_fold(text.as_str(), |rest, part| Some(rest.split_once(part)?.1));
         assert!(rest.is_some(), "{name}: {text}");
-        // The chapters show these contents of files.
+        // The chapters show these contents of files that no host collects.
         let steps = page.value("document.querySelector('figure.view').dataset.steps").to_string();
-        assert!(["i am f", "This is h", "open-sesame"].iter().all(|it| !steps.contains(it)));
+        assert!(["This is h", "open-sesame"].iter().all(|it| !steps.contains(it)));
 
         page.0.call("Emulation.setScriptExecutionDisabled", &json!({"value": false})).unwrap();
         page.0.go(&address(name)).unwrap();
         assert_eq!(page.sentences(), sentences);
         assert_eq!(page.value("document.querySelector('.play').ariaLabel"), "Play");
-        assert_eq!(page.text(".caption"), sentences[0]);
+        assert!(page.text(".caption").starts_with(&sentences[0]));
+        assert_eq!(page.text("figure.view + details[open]"), "");
         page.value("const wait = setTimeout; window.setTimeout = (then) => wait(then, 1)");
-        page.click(".play");
-        eventually(|| {
-            (page.value("document.querySelector('.story li:last-child').className") == "here")
-                .then_some(())
-                .ok_or(name)
-        });
-        assert_eq!(Some(&page.text(".caption")), sentences.last());
+        page.value("document.querySelectorAll('.play').forEach((button) => button.click())");
+        let unplayed = ".story li:last-child:not(.here), figure.view + details:not([open])";
+        eventually(|| page.text(unplayed).is_empty().then_some(()).ok_or(name));
+        assert!(page.text(".caption").ends_with(sentences.last().unwrap()));
         page.assert_console_is_empty();
     }
     // The tour gets these from the styles of the picture.

@@ -7,31 +7,27 @@ use dice::Dice;
 
 use super::live::Viewer;
 use crate::engine_cluster::first_site::await_page;
-use crate::engine_cluster::{Named, eventually, need_engine, wait_for};
+use crate::engine_cluster::{Named, need_engine, wait_for};
 use lab::project::FIRST_SITE;
 
 const HOSTS: [&str; 3] = ["h1", "h2", "h3"];
 
 #[derive(Clone, Copy, Debug)]
 enum Move {
-    KillServer,
     EditGreeting,
     /// Presses the button with this word for a host.
     PressOnHost(&'static str),
-    /// Presses one of the buttons that deploy.
-    Press(&'static str),
+    AddHost,
 }
 
-const MOVES: [Move; 9] = [
-    Move::KillServer,
+const MOVES: [Move; 7] = [
     Move::EditGreeting,
     Move::PressOnHost("kill"),
     Move::PressOnHost("start"),
     Move::PressOnHost("isolate"),
     Move::PressOnHost("heal"),
     Move::PressOnHost("delete"),
-    Move::Press("change"),
-    Move::Press("break"),
+    Move::AddHost,
 ];
 
 struct Reader {
@@ -46,20 +42,19 @@ impl Reader {
         String::from_utf8_lossy(&[done.stdout, done.stderr].concat()).into_owned()
     }
 
+    fn deploy_greeting(&self, greeting: &str) -> String {
+        let site = lab::paths::root().join(FIRST_SITE).join("site.yaml");
+        let text = std::fs::read_to_string(site).unwrap();
+        let text = text.replace("greeting: Hello", &format!("greeting: {greeting}"));
+        let copy = tempfile::tempdir().unwrap();
+        std::fs::write(copy.path().join("site.yaml"), text).unwrap();
+        self.run(&["deploy", copy.path().to_str().unwrap()])
+    }
+
     fn make(&self, next: Move, dice: &mut Dice) -> String {
         match next {
-            Move::KillServer => {
-                let host = dice.pick(&HOSTS).unwrap();
-                self.run(&["exec", host, "--", &format!("kill $(cat /tmp/hello-{host}/pid)")])
-            }
             Move::EditGreeting => {
-                let site = lab::paths::root().join(FIRST_SITE).join("site.yaml");
-                let greeting = dice.pick(&["Howdy", "Grüß Gott", "<b>Hi</b> & bye"]).unwrap();
-                let text = std::fs::read_to_string(site).unwrap();
-                let text = text.replace("greeting: Hello", &format!("greeting: {greeting}"));
-                let copy = tempfile::tempdir().unwrap();
-                std::fs::write(copy.path().join("site.yaml"), text).unwrap();
-                self.run(&["deploy", copy.path().to_str().unwrap()])
+                self.deploy_greeting(dice.pick(&["Howdy", "Grüß Gott", "<b>Hi</b> & bye"]).unwrap())
             }
             // The page offers a button only where it is possible, so the reader looks for it.
             Move::PressOnHost(word) => {
@@ -71,7 +66,7 @@ impl Reader {
                 }
                 String::new()
             }
-            Move::Press(word) => self.viewer.act(word, ""),
+            Move::AddHost => self.viewer.act("add", ""),
         }
     }
 
@@ -101,7 +96,7 @@ fn play(seed: u64) {
     let reader = Reader { viewer: Viewer::start(demo.command(&["view"])), demo };
     let deployed = reader.run(&["deploy", FIRST_SITE]);
     let link = deployed.split_once("open      ").expect(&deployed).1.trim();
-    reader.viewer.steps("Deploy a broken change");
+    reader.viewer.steps("Delete its page");
 
     let mut dice = Dice::new(seed);
     for at in dice.order(MOVES.len()) {
@@ -112,18 +107,14 @@ fn play(seed: u64) {
 
     reader.demo.expect(0, &["start", "--all"]);
     reader.demo.expect(0, &["heal"]);
-    await_page(link, &["h2", "h3"], "");
     reader.demo.until(&["exec", "h1", "--", "quorate status --on all"]);
 
-    // The good change is the button for whichever of the two greetings the hosts do not have.
-    let (greeting, answer) = eventually(|| {
-        let offers = [("Hello again", "change"), ("Hello", "revert")];
-        let mut answers =
-            offers.into_iter().map(|(text, word)| (text, reader.viewer.act(word, "")));
-        answers.find(|(_, answer)| !answer.contains(" 409 ")).ok_or("no button")
-    });
-    assert!(!answer.contains("exit code"), "seed {seed}: {answer}");
-    await_page(link, &["h2", "h3"], &format!(" says {greeting}</p>"));
+    // Without a quorum, no host could be added.
+    let has_four = reader.run(&["status"]).contains("h4");
+    let hosts = &["h1", "h2", "h3", "h4"][..3 + usize::from(has_four)];
+    let output = reader.deploy_greeting("Goodbye");
+    assert!(output.contains("converged"), "seed {seed}: {output}");
+    await_page(link, hosts, "Goodbye");
     wait_for("a healthy cluster", || reader.demo.run(&["status"]).status.success());
 }
 

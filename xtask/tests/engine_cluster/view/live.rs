@@ -12,7 +12,7 @@ use super::Page;
 use crate::engine_cluster::{Named, eventually, need_engine, wait_for};
 
 /// The end of the error of the broken change.
-const ERROR: &str = ": Under construction";
+const ERROR: &str = "Under construction";
 
 /// A running `cluster view`.
 pub(super) struct Viewer {
@@ -42,7 +42,7 @@ impl Viewer {
     /// Starts a new cluster, and waits until h1 has collected its page.
     fn of_hello(demo: &Named, page: &mut Page) -> Viewer {
         let viewer = Viewer::open(demo.command(&["view"]), page);
-        page.shows(".flow", "h1 collects from h3");
+        page.shows(".file[data-of=h1]", "Hello from h3");
         // The page takes commands as soon as `cluster up` has ended.
         wait_for("the end of `up`", || viewer.act("", "").contains("not possible"));
         viewer
@@ -96,7 +96,7 @@ impl Drop for Viewer {
 }
 
 impl Page {
-    /// Goes to the present, and waits until a disc or a tile has this label.
+    /// Goes to the present, and waits until a host has this label.
     #[track_caller]
     fn host_becomes(&mut self, host: &str, wanted: &str) {
         eventually(|| {
@@ -136,6 +136,25 @@ impl Page {
     }
 }
 
+/// Deploys the first site with one edit, first to one host and then to all.
+fn deploy_edited(demo: &Named, exit: i32, old: &str, new: &str) {
+    let site = lab::paths::root().join(lab::project::FIRST_SITE).join("site.yaml");
+    let text = std::fs::read_to_string(site).unwrap().replace(old, new);
+    let folder = tempfile::tempdir().unwrap();
+    let copy = folder.path().join("site.yaml");
+    std::fs::write(&copy, text).unwrap();
+    demo.expect(exit, &["deploy", copy.to_str().unwrap(), "--steps", "1,all", "--again"]);
+}
+
+fn deploy_change(demo: &Named) {
+    deploy_edited(demo, 0, "greeting: Hello", "greeting: Hello again");
+}
+
+fn deploy_broken_change(demo: &Named) {
+    let exec = format!("  exec: [{{name: check, shell: /bin/sh, cmd: echo {ERROR}; false}}]\n");
+    deploy_edited(demo, 6, "  value:\n", &(exec + "  value:\n"));
+}
+
 fn json(demo: &Named, arguments: &[&str]) -> Value {
     serde_json::from_slice(&demo.run(arguments).stdout).unwrap()
 }
@@ -148,16 +167,16 @@ fn engine_deploy_rolls_out_and_back() {
     let Some(mut page) = Page::blank() else { return };
     let demo = Named::new("roll");
     let _viewer = Viewer::of_hello(&demo, &mut page);
-    page.host_becomes("h2", "deploy 1, 6 resources");
+    page.host_becomes("h2", "deploy 1, 3 resources");
     let link = "document.querySelector('#web-page').href";
     wait_for("the link", || page.value(link).to_string().contains("http://127.0.0.1:"));
     page.click("[data-host=h2]");
     let restored = page.act("delete", "restores");
-    assert_eq!(restored.last().unwrap(), "h2 restores file[greeting]: created.");
+    assert_eq!(restored.last().unwrap(), "file[page] has drifted, so h2 restores it.");
 
-    page.shows(".flow[data-from=h2] .exported", "value[address]");
-    page.act("change", "Step 2 of 2");
-    page.shows(".gathered[data-of=h1]", "says Hello again");
+    page.shows(".exports [data-from=h2]", "value[greeting]Hello from h2");
+    deploy_change(&demo);
+    page.shows(".file[data-of=h1]", "Hello again from h3");
     let deploys = json(&demo, &["exec", "h1", "--", "quorate deploy status --json"]);
     assert_eq!(deploys["hosts"].as_array().unwrap().len(), 3, "{deploys}");
     for host in deploys["hosts"].as_array().unwrap() {
@@ -169,18 +188,18 @@ fn engine_deploy_rolls_out_and_back() {
     let failures = 2;
     for id in 3..3 + failures {
         let before = page.sentences().len();
-        page.act("break", &format!("Deploy {id} is rolled back"));
+        deploy_broken_change(&demo);
         eventually(|| {
             let said = page.sentences().split_off(before).join("\n");
             let (_, rest) =
-                said.split_once(&format!("h2 applies deploy {id}.")).ok_or(said.clone())?;
+                said.split_once(&format!("h1 applies deploy {id}.")).ok_or(said.clone())?;
             let (_, rest) = rest.split_once(ERROR).ok_or(said.clone())?;
-            (rest.contains("h2 return")).then_some(()).ok_or(said.clone())
+            (rest.contains("h1 return")).then_some(()).ok_or(said.clone())
         });
         for host in ["h1", "h2"] {
             page.host_becomes(host, "deploy 2,");
         }
-        assert!(page.text("#deploys li:first-child").contains(ERROR));
+        assert!(page.text(".deploys li:first-child").contains(ERROR));
         assert_eq!(page.text("pre").trim(), "");
     }
     let labels = page.texts(
@@ -191,7 +210,7 @@ fn engine_deploy_rolls_out_and_back() {
     );
     let others = labels.iter().filter(|it| !["", "deploy 1", "deploy 2"].contains(&it.as_str()));
     assert_eq!(Vec::from_iter(others), Vec::<&String>::new());
-    let events = demo.expect(0, &["exec", "h2", "--", "quorate events --failed"]);
+    let events = demo.expect(0, &["exec", "h1", "--", "quorate events --failed"]);
     assert!(events.matches(ERROR).count() >= failures, "{events}");
     page.assert_console_is_empty();
 }
@@ -204,8 +223,9 @@ graph: site
 resources:
   file:
   - {name: /tmp/own, content: secret-content}
-  - {name: shared, path: /tmp/shared, content: <img>secret-export, export: true}
-  - {name: sealed, path: /tmp/sealed, content: secret-seal, export: {to: [h1], seal: [content]}}
+  - {name: shared, path: /tmp/shared, content: <img>public-export, export: true}
+  - {name: closed, path: /tmp/closed, content: secret-mode, mode: "0600", export: true}
+  - {name: sealed, path: /tmp/sealed, content: s3c, export: {to: [h1], seal: [content]}}
   exec:
   - name: <img src=x onerror=alert(1)>
     shell: /bin/sh
@@ -218,13 +238,13 @@ resources:
     demo.expect(0, &["up", "--nodes", "2", "--voters", "1", "--wait", "120s"]);
     let viewer = Viewer::open(demo.command(&["view"]), &mut page);
     page.host_becomes("h2", "spare");
-    page.shows("#deploy-buttons", "Deploy the example site");
+    page.shows("#cluster-buttons", "Deploy the example site");
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, GRAPH).unwrap();
     demo.expect(0, &["cp", file.path().to_str().unwrap(), "h2:/etc/quorate/site.yaml"]);
 
     page.host_becomes("h2", "1 failed");
-    assert!(page.value("document.querySelectorAll('[data-host=h2] .cross').length") == 1);
+    assert_eq!(page.text(".card[data-health=failed] .name"), "h2");
     page.click("[data-host=h1]");
     assert_eq!(page.text("#resources .failed"), "");
     page.click("[data-host=h2]");
@@ -235,23 +255,33 @@ resources:
     let error = lab::view::plain(&error.replace("\\n", " "));
     let shown = format!("exec[<img src=x onerror=alert(1)>]failed: {error}");
     assert_eq!(page.text("#resources .failed"), shown);
-    page.shows("#exports", "content<img>secret-export");
+    page.shows("#exports", "content<img>public-export");
     page.shows("#exports", "content[sealed]");
+    assert!(!page.text("main").contains("s3c"));
     page.shows("#log", "file[/tmp/own]: created");
-    assert_eq!(page.text("main").matches("secret-").count(), 1);
+    page.shows(".store", "file[shared]<img>public-export");
+    page.shows(".store", "file[sealed]private");
+    page.shows(".store", "file[closed]private");
+    assert!(!page.text(".scene, .story").contains("secret-"));
+    assert!(!page.text("main").replace("secret-mode", "").contains("secret-"));
     assert!(!page.text("main").contains(['\u{202e}', '\u{1b}']));
     assert_eq!(page.value("document.querySelectorAll('img, .story b').length"), 0);
     assert_eq!(page.value("document.querySelectorAll('[data-word=delete]').length"), 0);
     page.assert_console_is_empty();
 
     let events = demo.expect(0, &["exec", "h2", "--", "quorate events --json"]);
-    for text in [viewer.steps("h2 exports"), events] {
+    for text in [viewer.steps("public-export"), events] {
         assert!(text.contains("file[sealed]") && !text.contains("secret-"), "{text}");
     }
 
-    let edit = "sed -i s/secret-export/edited/ /etc/quorate/site.yaml";
+    let edit = "sed -i s/public-export/edited/ /etc/quorate/site.yaml";
     demo.expect(0, &["exec", "h2", "--", edit]);
     page.shows("#exports", "content<img>edited");
+
+    let rule = "graph: a\ncollect: [{rule: a, kind: file, into: /tmp/, where: {name: sealed}}]";
+    demo.expect(0, &["exec", "h1", "--", &format!("echo '{rule}' >/etc/quorate/site.yaml")]);
+    page.shows(".file[data-of=h1]", "sealed(not shown)");
+    assert!(!viewer.steps("/tmp/sealed").contains("s3c"));
     demo.expect(0, &["kill", "h2"]);
     page.shows("#exports", "This node is not running.");
     page.shows("#log", "file[/tmp/own]: created");
@@ -281,14 +311,15 @@ fn plain_processes_cannot_be_cut_off() {
     demo.expect(0, &["up", "--nodes", "2", "--voters", "1", "--wait", "120s"]);
     let _viewer = Viewer::open(demo.command(&["view"]), &mut page);
     page.host_becomes("h1", "leader");
-    page.shows("#deploy-buttons", "Deploy the example site");
+    page.shows("#cluster-buttons", "Deploy the example site");
     assert_eq!(
         page.texts("[...document.querySelectorAll('[data-word]')].map((it) => it.dataset.word)"),
-        ["kill", "deploy"]
+        ["deploy", "add"]
     );
+    page.click("[data-host=h2]");
+    assert_eq!(page.text("#host-buttons button"), "Kill");
     demo.expect(0, &["kill", "h2"]);
     page.host_becomes("h2", "killed");
-    page.click("[data-host=h2]");
     page.act("start", "h2 starts again");
     page.host_becomes("h2", "spare");
     page.shows("#exports", "This host does not export anything.");
@@ -349,10 +380,10 @@ mod timing {
             last.filter(|last| leader == **last).map(|it| (it, said.clone())).ok_or(said.join("\n"))
         });
         let expected = [
-            format!("{old} is killed. The cluster has no leader and cannot accept writes."),
+            format!("{old} is killed, so the store has no leader and accepts no writes."),
             format!("{new} asks for votes."),
             format!(" votes for {new}."),
-            format!("{new} becomes the leader. The cluster had no leader for "),
+            format!("{new} becomes the leader, after "),
         ];
         // The story leaves out the votes if their events are more than a second late.
         let mut expected = expected.iter().filter(|it| limits_speed() || !it.contains(" votes"));
@@ -391,18 +422,13 @@ mod timing {
         let viewer = within("a new cluster", 30.0, || {
             let viewer = Viewer::open(demo.command(&["view"]), &mut page);
             page.shows(".story", "The cluster has no hosts yet.");
-            page.click("[data-subject=Cluster]");
-            page.shows(".ring", "2 exports");
+            page.shows(".exports", "Hello from h3");
             viewer
         });
         assert!(page.text("#summary").starts_with("3 of 3 voters, h"));
-        assert_eq!(page.text(".leader .role"), "leader");
-        assert_eq!(page.text(".ring .runs"), ["deploy 1"; 3].join("\n"));
+        assert!(page.text(".voters .leader").ends_with(" leader"));
+        assert_eq!(page.text(".card .runs"), ["deploy 1"; 3].join("\n"));
         wait_for("the end of `up`", || viewer.act("", "").contains("not possible"));
-        page.act("change", "Step 2 of 2");
-        let said = page.act("break", "rolled back").join("\n");
-        let (_, rest) = said.split_once("Step 1 of 2: h2 applies deploy 3.").expect(&said);
-        assert!(rest.contains("probe[health] fails on h2") && rest.contains(ERROR), "{said}");
         for (command, sentence) in [
             ("isolate h2", "h2 is cut off from h1 and h3."),
             ("heal", "h2 can reach h1 and h3 again."),

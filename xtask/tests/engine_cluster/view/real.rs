@@ -169,31 +169,31 @@ fn check_rollout(farm: &Farm, page: &mut Page) {
     farm.write("site/site.yaml", &format!("{SITE}{gate}"));
     std::thread::scope(|scope| {
         scope.spawn(|| farm.run(&["deploy", "site", "--steps", "1,all"]).unwrap());
-        has(page, 1, "#deploys [title='step 2: not reached']");
-        let first = page.text("#deploys [title='step 1: running']");
+        has(page, 1, ".deploys [title='step 2: not reached']");
+        let first = page.text(".deploys [title='step 1: running']");
         farm.write(&format!("{}.go", first.split(' ').next().unwrap()), "");
 
-        has(page, 1, "#deploys [title='step 2: running']");
+        has(page, 1, ".deploys [title='step 2: running']");
         for host in HOSTS {
             farm.write(&format!("{host}.go"), "");
         }
-        has(page, 1, "#deploys [title='step 2: done']");
+        has(page, 1, ".deploys [title='step 2: done']");
     });
 }
 
 fn check_outages(farm: &mut Farm, page: &mut Page) {
     farm.agents.retain(|host, _| *host == "lb");
     within("a lost quorum", 8.0, || page.shows("#connection", "no quorum"));
-    has(page, 3, "li[data-health=unknown]");
+    has(page, 3, ".card[data-health=unknown]");
 
     farm.agents.clear();
     within("a lost connection", 8.0, || page.shows("#connection", "connection lost"));
-    has(page, 3, "li[data-health=unknown]");
+    has(page, 3, ".card[data-health=unknown]");
 
     for host in HOSTS {
         farm.start_agent(host, None);
     }
-    has(page, 0, "li[data-health=unknown]");
+    has(page, 0, ".card[data-health=unknown]");
     assert_eq!(page.text("#connection"), "connected");
 }
 
@@ -212,10 +212,10 @@ mod timing {
         let deployer = farm.run(&["cluster", "auth", "issue", "bob"]).unwrap();
 
         let (mut view, address) = farm.view(&reader, &mut page);
-        has(&mut page, 2, ".lane[aria-label=web] [data-host]");
-        has(&mut page, 2, ".flow[data-to=lb]");
+        has(&mut page, 2, ".exports [data-from]");
+        page.shows(".file[data-of=lb]", "/backendsfrom w1, w2");
         page.shows("#summary", "3 of 3 voters");
-        page.shows("#deploys", MARKUP);
+        page.shows(".deploys", MARKUP);
         page.click("[data-host=w1]");
         page.shows("#exports", MARKUP);
         has(&mut page, 0, "img, [data-word]");
@@ -224,7 +224,9 @@ mod timing {
 
         fs::remove_file(farm.path(&format!("w2{MARKUP}"))).unwrap();
         within("a failed check", 2.0, || has(&mut page, 1, "[data-health=failed] [data-host=w2]"));
-        has(&mut page, 0, ".flow[data-from=w2]");
+        has(&mut page, 0, ".exports [data-from=w2]");
+        page.click("[data-host=lb]");
+        page.shows("#collects", "need a deployer's login");
         page.click("[data-host=w2]");
         page.shows("#resources", "need a deployer's login");
         assert!(!page.text("#selected, .story").contains(&format!("w2{MARKUP}")));
@@ -235,15 +237,17 @@ mod timing {
         page.click("[data-host=w2]");
         page.shows("#resources", &format!("w2{MARKUP}"));
         page.shows("#log", &format!("w2{MARKUP}"));
+        page.click("[data-host=lb]");
+        page.shows("#collects", "made from exportscontent1");
         has(&mut page, 0, "img");
         drop(second_view);
         wait_for("the server stops too", || TcpStream::connect(&second_address).is_err());
-        has(&mut page, 3, "li[data-health=unknown]");
+        has(&mut page, 3, ".card[data-health=unknown]");
 
         page.0.go(link.as_str().unwrap()).unwrap();
         check_outages(&mut farm, &mut page);
         farm.write(&format!("w2{MARKUP}"), "");
-        has(&mut page, 2, ".flow[data-to=lb]");
+        has(&mut page, 2, ".exports [data-from]");
 
         kill(Pid::from_raw(view.0.id().try_into().unwrap()), Signal::SIGINT).unwrap();
         assert!(view.0.wait().unwrap().success());

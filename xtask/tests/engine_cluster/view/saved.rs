@@ -8,6 +8,7 @@ use crate::engine_cluster::wait_for;
 
 /// What a browser leaves of a screen of 1366 by 768.
 pub(super) const LAPTOP: View = View { size: (1366, 650), ..DESK };
+pub(super) const PHONE: View = View { size: (390, 844), phone: true, ..DESK };
 const THREE: &str = include_str!("streams/3.jsonl");
 const STREAMS: [(usize, &str); 3] =
     [(3, THREE), (10, include_str!("streams/10.jsonl")), (30, include_str!("streams/30.jsonl"))];
@@ -22,7 +23,7 @@ const HARNESS: &str = "
     window.setTimeout = (then, ms) => ms > 2500 ? 2 : (timer = then, 1);
     window.clearTimeout = (id) => { if (id === 1) timer = undefined; };
     window.tick = () => { const then = timer; timer = undefined; then?.(); };
-    const parts = ['header', '.ring > g', '.tiles', '.caption', '.selected', '.deploys', '.here'];
+    const parts = ['header', '.store', '.hosts', '.lines', '.caption', '.selected', '.here'];
     window.look = () => parts.map((it) => document.querySelector(it).innerHTML).join();";
 
 /// Lists the elements that are wider than the screen or have a scroll bar, and the names that
@@ -32,14 +33,14 @@ pub(super) const FAULTS: &str = "(() => {
     const all = (query) => [...document.querySelectorAll(query)].filter((it) => box(it).width);
     const width = document.documentElement.clientWidth;
     const isOutside = (it) => box(it).left < 0 || box(it).right > width;
-    const texts = all('.ring > g:first-child text, .tiles .name, .tiles .runs');
+    const texts = all('.lines text, .hosts .name, .hosts .runs, .voters li');
     const overlap = (a, b) => Math.min(a.right, b.right) - Math.max(a.left, b.left) > 1
         && Math.min(a.bottom, b.bottom) - Math.max(a.top, b.top) > 3;
     const overlaps = (it) => texts.some((other) => other !== it && overlap(box(it), box(other)));
     const isCut = (it) => it.scrollWidth > it.clientWidth;
     const scrolls = (it) => /auto|scroll/.test(getComputedStyle(it).overflow);
     return [...all('body :not(.parcel, .parcel *)').filter(isOutside), ...texts.filter(overlaps),
-        ...all('.tiles button, .system .name').filter(isCut), ...all('body *').filter(scrolls)]
+        ...all('.hosts .name').filter(isCut), ...all('body *').filter(scrolls)]
         .map((it) => it.outerHTML.slice(0, 200));
 })()";
 
@@ -104,16 +105,12 @@ fn a_step_looks_the_same_however_it_is_reached() {
 #[ignore = "needs Chromium"]
 fn many_hosts_fit_each_screen() {
     let Some(mut page) = open() else { return };
-    let phone = View { size: (390, 844), phone: true, ..DESK };
     for (hosts, stream) in STREAMS {
-        for view in [phone, View { dark: true, ..phone }, DESK, View { dark: true, ..DESK }] {
+        for view in [PHONE, View { dark: true, ..PHONE }, DESK, View { dark: true, ..DESK }] {
             page.0.view(view).unwrap();
             page.load(stream);
             assert_eq!(page.at_each_step(FAULTS), Vec::<String>::new(), "{hosts} hosts, {view:?}");
             assert_eq!(page.value("document.querySelectorAll('[data-host]').length"), hosts);
-            page.click("[data-subject=System]");
-            assert_eq!(page.value(FAULTS), json!([]), "{hosts} hosts, {view:?}");
-            assert_eq!(page.value("document.querySelectorAll('.lane .host').length"), hosts);
             page.assert_console_is_empty();
         }
     }
@@ -139,10 +136,7 @@ fn nothing_moves_without_a_reason() {
     page.load(THREE);
     let parcels = "[...document.querySelectorAll('.parcel')].map((it) => it.textContent)";
     let labels = page.at_each_step(parcels);
-    assert!(
-        ["vote?", "yes", "deploy 2"].iter().all(|it| labels.contains(&(*it).into())),
-        "{labels:?}"
-    );
+    assert!(labels.contains(&"deploy 2".into()), "{labels:?}");
     page.click(".now");
     wait_for("the arrival", || page.value("document.getAnimations().length") == 0);
 
@@ -173,62 +167,29 @@ fn nothing_moves_without_a_reason() {
 fn failure_selects_its_host_and_shows_the_error() {
     let Some(mut page) = open() else { return };
     page.load(include_str!("streams/web-farm.jsonl"));
-    let arrows = "[...document.querySelectorAll('.flow')].map((it) => it.dataset.from).join()";
-    assert!(page.at_each_step(arrows).contains(&"web1,web2,web3".to_owned()));
-
     page.click(".now");
-    assert_eq!(page.text(".lane b"), "balancer\nweb");
-    assert_eq!(page.value(arrows), "web1,web3");
+    assert_eq!(page.text(".card .name"), "lb1\nweb1\nweb2\nweb3");
     assert_eq!(page.value("document.querySelectorAll('.card a[href^=http]').length"), 4);
     assert!(page.text("#banner.mistake pre").starts_with("web2: probe[health] failed"));
     assert!(page.text("#who").starts_with("web2 "));
     assert!(page.text("#resources li:first-child").starts_with("probe[health]failed: "));
     assert_eq!(page.value(FAULTS), json!([]));
-    assert_eq!(page.text("#deploys li:first-child .step.failed"), "4 hosts: 1 failed");
+    assert_eq!(page.text(".deploys li:first-child .step.failed"), "4 hosts: 1 failed");
     let columns = "[...resources.querySelectorAll('span')].map((it) => it.offsetLeft)";
     assert_eq!(page.value(&format!("new Set({columns}).size")), 1);
 }
 
 #[test]
 #[ignore = "needs Chromium"]
-fn second_role_keeps_a_host_in_its_lane() {
-    let Some(mut page) = open() else { return };
-    page.load(include_str!("streams/web-farm.jsonl"));
-    let roles = json!({"site/web3": {"roles": ["cache", "web"]}});
-    page.feed(&format!("{}\n", json!({"n": 999, "t": 0, "say": "new", "set": roles, "go": []})));
-
-    page.shows("[data-host=web3]", "also cache");
-    assert_eq!(page.text(".lane b"), "balancer\nweb");
-    assert_eq!(page.text(".flow title"), "lb1 collects from web1\nlb1 collects from web3");
-}
-
-#[test]
-#[ignore = "needs Chromium"]
-fn ring_has_arrows_from_the_exporting_hosts() {
+fn repeated_sentences_are_folded() {
     let Some(mut page) = open() else { return };
     page.load(THREE);
-    let arrows = page.text(".collects[data-to=h1] title");
-    assert_eq!(arrows, "h1 collects from h2\nh1 collects from h3");
-}
+    let step = |say| format!("{}\n", json!({"n": 999, "t": 0, "say": say, "set": {}, "go": []}));
+    page.feed(&["tick", "tock"].repeat(20).into_iter().map(step).collect::<String>());
 
-#[test]
-#[ignore = "needs Chromium"]
-fn arrow_names_its_export_and_the_gathered_file_stays_text() {
-    let Some(mut page) = open() else { return };
-    let file = json!({"id": "file[a]", "path": "/etc/a", "lines": ["<img src=x>".repeat(30)]});
-    let site = json!({"roles": ["balancer"], "sources": ["web1"], "files": [file],
-        "labels": {"web1": "value[backend]"}});
-    let step = json!({"n": 999, "t": 0, "say": "new", "set": {"site/lb1": site}, "go": []});
-
-    for view in [DESK, View { size: (390, 844), phone: true, ..DESK }] {
-        page.0.view(view).unwrap();
-        page.load(include_str!("streams/web-farm.jsonl"));
-        page.feed(&format!("{step}\n"));
-        page.shows(".flow text", "value[backend]");
-        page.shows(".gathered[data-of=lb1]", "/etc/a<img src=x>");
-        assert_eq!(page.value("document.images.length"), 0);
-        assert_eq!(page.value(FAULTS), json!([]));
-    }
+    let lines = page.text(".story li:not([data-folded])");
+    assert_eq!(lines.matches("tick").count(), 1, "{lines}");
+    assert!(lines.ends_with("tock20 times"), "{lines}");
 }
 
 #[test]
@@ -250,7 +211,7 @@ fn page_keeps_2000_steps_and_the_sum_of_older_ones() {
     let Some(mut page) = open() else { return };
     page.load(THREE);
     page.click(".now");
-    let ring = page.text(".ring > g");
+    let hosts = page.text(".hosts");
     let step = |n| json!({"n": n, "t": 0, "say": format!("step {n}"), "set": {}, "go": []});
     page.value(&format!(
         "feed({})",
@@ -259,5 +220,5 @@ fn page_keeps_2000_steps_and_the_sum_of_older_ones() {
     page.shows(".story li:last-child", "step 2009");
     page.click(".story button");
     assert_eq!((page.sentences().len(), page.text(".caption")), (2_000, "step 10".into()));
-    assert_eq!(page.text(".ring > g"), ring);
+    assert_eq!(page.text(".hosts"), hosts);
 }

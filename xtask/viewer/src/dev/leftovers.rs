@@ -77,7 +77,9 @@ pub(super) fn notes<'a>(all: impl Iterator<Item = (&'a str, &'a BTreeSet<String>
         notes.push(format!("note: no longer in the site, but left behind on {hosts}: {names}"));
     }
     if !notes.is_empty() {
-        notes.push("note: to try a host without them, click its Rebuild in the picture".to_owned());
+        notes.push(
+            "note: to try a host without them, click its Rebuild in the dashboard".to_owned(),
+        );
     }
     notes
 }

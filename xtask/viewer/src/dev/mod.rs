@@ -47,7 +47,7 @@ const CLUSTER_PREFIX: &str = "dev-";
 Each host becomes a container with Debian 13. By default, the hosts are those that the site names. \
 If you save a mistake, the last good version keeps running. Each save retries the resources that \
 have failed, even if it changes nothing. If you remove a host from the site, its node is removed \
-too. The button Rebuild in the picture replaces a node with a fresh one. The \
+too. The button Rebuild in the dashboard replaces a node with a fresh one. The \
 TCP ports of the nodes are forwarded to 127.0.0.1, where every user of this machine can reach \
 them. Ctrl-C removes the nodes.")]
 pub struct OwnArgs {
@@ -88,10 +88,10 @@ pub struct Args {
     /// adds
     #[arg(long, value_name = "NAME")]
     foreign_package: Vec<String>,
-    /// Print the link to the picture, but do not open a browser
+    /// Print the link to the dashboard, but do not open a browser
     #[arg(long)]
     no_open: bool,
-    /// The port on which to serve the picture [default: a free port]
+    /// The port on which to serve the dashboard [default: a free port]
     #[arg(long)]
     port: Option<u16>,
     /// The URL that you open in the browser, if a proxy forwards it to the port [default: in a

@@ -12,11 +12,12 @@ use crate::cluster::args::Global;
 use crate::cluster::nodes::graph_source;
 use crate::cluster::plan::cuts::{self, Cut};
 use crate::cluster::plan::{labels, names};
+use crate::cluster::status::View;
 use crate::cluster::{find, harmless, lock, web_page};
 use crate::engine::{Engine, FileEntry, NO_LIMIT, State};
 use crate::interrupt::Stop;
 use crate::paths::Exit;
-use crate::project::{CONFIGURATION, SITE_FILE};
+use crate::project::{CONFIGURATION, FIRST_GRAPH, SITE_FILE};
 use crate::ui::Ui;
 
 /// Git's metadata directory, which `quorate deploy` ignores.
@@ -89,6 +90,13 @@ impl Sent {
         Ok(sent)
     }
 
+    /// Whether this is the first site, or a reader's copy of it.
+    fn is_first_site(&self) -> bool {
+        let site_file = format!("{}/{SITE_FILE}", self.name);
+        let mut files = self.files.iter().filter(|it| it.path == site_file || it.path == self.name);
+        files.any(|file| harmless::graph_name(&file.bytes) == Some(FIRST_GRAPH))
+    }
+
     /// Whether each graph file that a node could choose belongs to a harmless example.
     fn is_example(&self) -> bool {
         let is_graph_file = |file: &&FileEntry| match file.path.split_once('/') {
@@ -133,6 +141,11 @@ pub(crate) async fn deploy(
         return Err(Exit::error(Exit::FAILED, advice));
     }
 
+    let is_first_site = sent.is_first_site();
+    if !is_first_site {
+        web_page::serve(engine, &ours, false).await?;
+    }
+
     stop.hold();
     let phase = ui.phase("deploy", 0);
     phase.say(&format!("from {host}"));
@@ -159,6 +172,12 @@ pub(crate) async fn deploy(
     output.lines.iter().for_each(|line| println!("{line}"));
     if !own_files.is_empty() {
         ui.line("note", &advice);
+    }
+    for advice in View::new(&global.name, &ours, lock::now()).fault_advice() {
+        ui.line("note", &advice);
+    }
+    if is_first_site {
+        web_page::serve(engine, &ours, true).await?;
     }
     if output.exit == 0
         && let Some(link) = web_page::link(engine, &global.name).await

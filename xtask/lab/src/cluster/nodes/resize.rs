@@ -155,6 +155,25 @@ pub(crate) async fn add(
     Ok(ExitCode::SUCCESS)
 }
 
+/// Raises the desired number of voters of a cluster that `up` has grown, unless it is that high
+/// already. Returns whether it has done so.
+pub(crate) async fn grow_voters(
+    engine: &Engine,
+    view: &View,
+    voters: u8,
+    (wait, ui): (Option<Wait>, &Ui),
+) -> anyhow::Result<bool> {
+    // Agents do not grow a cluster to an even number of voters.
+    let size = usize::from(voters - u8::from(voters.is_multiple_of(2)));
+    let Some(leader) = view.leader().filter(|_| view.desired().is_some_and(|now| now < size))
+    else {
+        return Ok(false);
+    };
+    resize(engine, &view.cluster, leader, size, wait.map(Wait::limit)).await?;
+    ui.line("voters", &format!("desired number set to {size}"));
+    Ok(true)
+}
+
 /// Computes a new desired size for the cluster, so that all new nodes become voters. `added` is the
 /// number of new nodes. Returns `None` if the current desired size is already large enough.
 ///
@@ -198,7 +217,7 @@ async fn resize(
     wait: Option<Duration>,
 ) -> anyhow::Result<()> {
     let (timeout, waits) = match wait {
-        Some(wait) => (wait, format!("--timeout {}", wait.as_secs().max(1))),
+        Some(wait) => (wait, format!("--wait {}s", wait.as_secs().max(1))),
         None => (engine.step_limit(), "--no-wait".to_owned()),
     };
     let command = format!("quorate cluster size {size} --prefix {STATE} {waits}");

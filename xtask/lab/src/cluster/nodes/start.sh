@@ -4,6 +4,9 @@
 set -eu
 folder=${0%/*}
 
+# The toolkit leaves this script on h1 while the cluster runs the first site.
+[ ! -f "$folder/page-server" ] || sh "$folder/page-server"
+
 if [ -s "$folder/site.yaml" ]; then
     echo file >"$folder/started-with"
     # Through that file, the first deploy asks the agent to give up its graph file.

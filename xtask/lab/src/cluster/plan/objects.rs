@@ -106,6 +106,17 @@ impl Wanted {
         (1..=self.nodes).map(names::node).collect()
     }
 
+    /// Takes over the number of voters of an existing cluster that was created with fewer. Its
+    /// nodes keep their options, and the agents raise the number afterwards.
+    pub(crate) fn keep_fewer_voters_of(&mut self, listed: &super::Listed) {
+        let ours = listed.of(&self.cluster);
+        if let Ok(voters @ 1..) = u8::try_from(ours.voters())
+            && !ours.nodes().is_empty()
+        {
+            self.voters = self.voters.min(voters);
+        }
+    }
+
     /// Whether h1 publishes a port for a web server.
     pub(crate) fn has_web_port(&self) -> bool {
         self.agent == Agent::Switchable && !self.internal

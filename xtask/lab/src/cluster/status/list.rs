@@ -63,6 +63,7 @@ pub(super) fn human(view: &View) -> String {
             names::flag(&view.cluster)
         ));
     }
+    lines.extend(view.fault_advice());
     if let Some(missing) = view.missing() {
         lines.push(format!("degraded: {missing}"));
     }

@@ -279,6 +279,34 @@ impl View {
         }
     }
 
+    /// Whether the agents have a quorum, or there are none that need one.
+    pub(crate) fn has_quorum(&self) -> bool {
+        self.nodes.iter().any(Node::quorum) || !self.nodes.iter().any(|node| node.managed)
+    }
+
+    /// Names the faults that are in force, each with the command that repairs it.
+    pub(crate) fn fault_advice(&self) -> Vec<String> {
+        let cluster = format!("cargo xtask cluster{}", names::flag(&self.cluster));
+        let mut advice = Vec::new();
+        for (state, word, verb) in
+            [(State::Exited, "down", "start"), (State::Paused, "frozen", "unpause")]
+        {
+            let nodes = self.nodes.iter().filter(|node| node.state == state);
+            let hosts = Vec::from_iter(nodes.map(|node| node.node.as_str()));
+            let (is, them) = match hosts.len() {
+                0 => continue,
+                1 => ("is", "it"),
+                _ => ("are", "them"),
+            };
+            let command = format!("{cluster} {verb} {}", hosts.join(" "));
+            advice.push(format!("{} {is} {word}; to {verb} {them}: {command}", hosts.join(", ")));
+        }
+        if !self.cuts.is_empty() {
+            advice.push(format!("the network is split; to repair it: {cluster} heal"));
+        }
+        advice
+    }
+
     /// The table that `up` and `status` print.
     pub fn table(&self) -> Vec<Vec<String>> {
         let head = ["NAME", "ROLE", "STATE", "ADDRESS", "CLIENT", "FAULTS"];

@@ -80,6 +80,8 @@ pub struct Answers {
     pub collect: Value,
     /// Of `quorate exports list --json`.
     pub exports: Value,
+    /// The keys `gathered` and `collected` of `quorate graph --json`. Only a real host has this.
+    pub files: Value,
     /// The lines of `quorate events`.
     pub events: Vec<String>,
 }
@@ -94,6 +96,7 @@ impl Answers {
             status: document("status ").unwrap_or_default(),
             collect: document("collect ").unwrap_or_default(),
             exports: document("exports ").unwrap_or_default(),
+            files: Value::Null,
             events: lines("event ").map(str::to_owned).collect(),
         }
     }
@@ -124,7 +127,9 @@ impl Details {
     /// The details of a host in a real cluster. `why_not` stands in for each missing answer.
     pub fn of_store(host: &str, answers: &Answers, why_not: &str) -> Details {
         let note = plain(why_not);
-        let lists = Details::lists(host, answers, &note);
+        let mut lists = Details::lists(host, answers, &note);
+        let files = items(&answers.files["gathered"]).chain(items(&answers.files["collected"]));
+        lists.collects.entries.splice(..0, files.take(ENTRIES_MAX).map(file));
         let failed = items(&answers.status["resources"]).filter(|it| it["error"].is_string());
         let errors = failed.take(ENTRIES_MAX).map(|it| (shown(&it["id"]), shown(&it["error"])));
         Details { log: shown_log(&answers.events), errors: errors.collect(), note, ..lists }
@@ -188,6 +193,12 @@ fn export(export: &Value) -> Entry {
         plain(&names.join(", "))
     };
     Entry { title: id(export), summary: format!("offered to {recipients}"), rows }
+}
+
+fn file(file: &Value) -> Entry {
+    let text = if file["content"].is_null() { HIDDEN.to_owned() } else { shown(&file["content"]) };
+    let rows = vec![Row { name: "content".to_owned(), text }];
+    Entry { title: shown(&file["path"]), summary: "made from exports".to_owned(), rows }
 }
 
 fn decision(decision: &Value) -> Entry {

@@ -1,16 +1,11 @@
-// The live page: reads the steps from the toolkit, and has the banners, the selected host and
-// the deploys.
-/* global UNFILTERED_MAX, html, below, counted, roleOf, byName, update, isAtWork, systemAddress, systemLink, createPlayer, createDetails */
+// The live page: reads the steps from the toolkit, and has the banners, the buttons and the selected host.
+/* global UNFILTERED_MAX, html, counted, listed, roleOf, update, isAtWork, localAddress, portLink, createPlayer, createDetails */
 "use strict";
 
 /** The toolkit sends a line every 15 s. After this many milliseconds without one, it is gone. */
 const SILENCE = 30000;
 /** The pause before the page connects again, in milliseconds. */
 const RETRY = 2000;
-/** A longer list of names or steps is shortened. */
-const NAMES_MAX = 6;
-/** Older deploys are listed only while a host runs them. */
-const DEPLOYS_MAX = 3;
 const headers = { Authorization: `Bearer ${location.hash.slice(1)}` };
 
 /** @type {(id: string) => HTMLElement} */
@@ -38,17 +33,11 @@ const drawBanner = (id, banner) => {
 
 /** @type {(described: Described, hosts: Described[]) => HTMLElement[]} */
 const drawFacts = ({ name, host, site }, hosts) => {
-  /** @type {(names?: string[]) => string} */
-  const listed = (names = []) => {
-    const first = [...names].sort(byName).slice(0, NAMES_MAX).join(", ");
-    return names.length > NAMES_MAX ? `${first} and ${names.length - NAMES_MAX} more` : first;
-  };
   const collectors = hosts.filter((it) => (it.site.sources || []).includes(name)).map((it) => it.name);
-  const expiry = host.down && collectors.length ? ", until the lifetime of its exports ends (default: one minute)" : "";
   const facts = [["Roles", listed(site.roles)], ["Groups", listed(site.groups)],
-    ["Collects from", listed(site.sources)], ["Collected by", listed(collectors) + expiry]];
+    ["Collects from", listed(site.sources)], ["Collected by", listed(collectors)]];
   const items = facts.filter(([, text]) => text).map(([title, text]) => html("li", {}, html("span", {}, `${title} `), text));
-  if (site.ports && !host.down) items.push(html("li", {}, html("span", {}, "Ports"), ...site.ports.map(systemLink)));
+  if (site.ports && !host.down) items.push(html("li", {}, html("span", {}, "Ports"), ...site.ports.map(portLink)));
   return items;
 };
 
@@ -96,40 +85,6 @@ const drawHost = (described, hosts, isReal) => {
   update(part("resources"), [...rows, ...[more, note].filter(Boolean).map((text) => html("li", { class: "quiet" }, text))]);
 };
 
-/** @type {(picture: Picture, hosts: Described[], id: string, deploy: Deploy) => HTMLElement} */
-const drawDeploy = (picture, hosts, id, { state, step, steps = [], message, error }) => {
-  const running = hosts.filter(({ runs }) => runs.id === Number(id));
-  const isReplaced = !running.length && hosts.some(({ runs }) => (runs.id || 0) > Number(id));
-  // The failure of a replaced deploy is history, and must not look like a present problem.
-  if (isReplaced && error) {
-    const outcome = state === "rolled back" ? state : "failed, then replaced";
-    return html("li", { title: error }, html("b", {}, `deploy ${id}`), message || "", html("em", {}, outcome));
-  }
-
-  // A host can fail after its step has succeeded.
-  const failing = running.filter(({ health }) => health.kind === "failed").map(({ name }) => name);
-  const chips = steps.map((members, at) => {
-    const isReached = members.length || picture.get("cluster").contact;
-    const isDone = isReached && (at + 1 < step || (at + 1 === step && state === "done"));
-    const isOpen = !isDone && at + 1 === step;
-    const failures = members.filter((name) => failing.includes(name)).length;
-    const names = members.length > 3 ? counted(members.length, "host") : members.join(", ") || `step ${at + 1}`;
-
-    let [kind, sign] = ["", ""];
-    if (failures && failures < members.length) [kind, sign] = ["failed", `: ${failures} failed`];
-    else if (failures || (isOpen && error)) [kind, sign] = ["failed", " \u2715"];
-    else if (isDone) [kind, sign] = ["done", " \u2713"];
-    else if (isOpen && state !== "rolled back") [kind, sign] = ["running", " \u2026"];
-    return html("span", { class: `step ${kind}`, title: `step ${at + 1}: ${kind || "not reached"}` }, names + sign);
-  });
-  // A long rollout shows only the steps around its present one.
-  const shown = chips.length > NAMES_MAX ? [...chips.slice(Math.max(0, step - 2), step + 1), html("span", {}, `(step ${step} of ${chips.length})`)] : chips;
-  const count = running.length;
-  const isOver = state === "rolled back";
-  const result = isOver ? state : count ? `on ${counted(count, "host")}` : state === "done" ? "replaced" : "";
-  return html("li", {}, html("b", {}, `deploy ${id}`), ...shown, message || "", html("em", {}, result), error ? html("p", {}, error) : "");
-};
-
 /** @type {(hasPage: boolean) => Promise<void>} */
 const drawPageLink = async (hasPage) => {
   const link = part("web-page");
@@ -141,14 +96,23 @@ const drawPageLink = async (hasPage) => {
   const address = await fetch("web-address", { headers }).then((response) => response.json()).catch(() => null);
   if (!address) return link.removeAttribute("href");
   const [host, port] = address.split(":");
-  link.setAttribute("href", host === "127.0.0.1" ? systemAddress(Number(port)) : `http://${address}/`);
+  link.setAttribute("href", host === "127.0.0.1" ? localAddress(Number(port)) : `http://${address}/`);
+};
+
+/** The tab's title says whether something needs attention. */
+const drawTitle = (/** @type {Cluster} */ { name, lacks_quorum: lacksQuorum }, /** @type {Described[]} */ hosts) => {
+  const problems = hosts.filter(({ isProblem }) => isProblem).length;
+  let state = problems ? `\u2715 ${counted(problems, "problem")}` : "\u2713";
+  if (lacksQuorum) state = "\u2715 no quorum";
+  else if (hosts.every(({ health }) => health.kind === "unknown")) state = "?";
+  document.title = `${state} \u00b7 ${name} \u00b7 quorate`;
 };
 
 const player = createPlayer(part("player"), (picture, hosts, selected) => {
   /** @type {Cluster} */
   const cluster = picture.get("cluster");
   const { name, leader, voters, buttons, storeless, contact } = cluster;
-  document.title = `quorate: ${name}`;
+  drawTitle(cluster, hosts);
   part("name").textContent = name;
   part("summary").textContent = storeless || (contact && (contact !== "live" || !voters[1])) ? ""
     : `${voters[0]} of ${counted(voters[1], "voter")}, ${leader ? `${leader} is the leader` : "no leader"}`;
@@ -156,34 +120,26 @@ const player = createPlayer(part("player"), (picture, hosts, selected) => {
   details.select(selected, { ...cluster, foreign: cluster.foreign && !isAtWork(picture) });
   drawHost(hosts.find((host) => host.name === selected), hosts, Boolean(contact));
   part("log-tab").textContent = contact ? "Events" : "Log";
-  document.body.classList.toggle("at-work", isAtWork(picture));
-  document.body.classList.toggle("real", Boolean(contact));
-  document.body.classList.toggle("storeless", Boolean(storeless));
   drawPageLink(Boolean(cluster.page));
-  drawButtons("deploy-buttons", buttons);
-  const deploys = below(picture, "deploy/").reverse()
-    .filter(([id], at) => at < DEPLOYS_MAX || hosts.some(({ runs }) => runs.id === Number(id)))
-    .map(([id, deploy]) => drawDeploy(picture, hosts, id, deploy));
-  update(part("deploys"), deploys);
-  part("deploys-title").textContent = deploys.length ? "Deploys" : "Something to try";
+  drawButtons("cluster-buttons", buttons);
   // Many hosts need the whole left column.
   const column = part("player").children[hosts.length > UNFILTERED_MAX ? 1 : 0];
   if (part("selected").parentElement !== column) column.append(part("selected"));
-  // Beside a book, the text says what to try.
-  part("deploys-section").hidden = !deploys.length && (isBeside || !buttons);
 });
 
-part("player").addEventListener("click", async ({ target, detail }) => {
+document.body.addEventListener("click", async ({ target, detail }) => {
   const button = target instanceof Element && target.closest("[data-word]");
   // The second click of a double click could hit the button that undoes the first.
   if (!(button instanceof HTMLElement) || detail > 1 || document.body.hasAttribute("aria-busy")) return;
   const { word, node } = button.dataset;
-  part("host-answer").textContent = part("deploy-answer").textContent = "";
+  part("host-answer").textContent = part("cluster-answer").textContent = "";
+  const output = part(node ? "host-answer" : "cluster-answer");
+  output.textContent = `${button.title || button.textContent} \u2026`;
   document.body.setAttribute("aria-busy", "true");
   player.goLive();
   const answer = await fetch("act", { method: "POST", headers, body: JSON.stringify({ word, node }) })
     .then((response) => response.text()).catch(() => "The toolkit is not responding.");
-  part(node ? "host-answer" : "deploy-answer").textContent = answer;
+  output.textContent = answer;
   document.body.removeAttribute("aria-busy");
 });
 

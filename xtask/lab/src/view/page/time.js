@@ -1,10 +1,10 @@
 // Plays steps: keeps them, shows one at a time, and has the time bar and the list of sentences.
-/* global html, svg, update, below, counted, HEALTH_ORDER, isStoreStuck, hostsOf, problemsFirst, drawCluster, drawSystem, sendParcels */
+/* global html, svg, update, below, counted, HEALTH_ORDER, isStoreStuck, hostsOf, problemsFirst, drawStore, isCounting, drawHosts, sendParcels */
 "use strict";
 
 /**
  * @typedef {{n: number, t: number, run?: string, say: string, set: Record<string, unknown>,
- *   go: string[][], about?: string[], whole?: boolean, isStuck?: boolean}} Step
+ *   go: Travel[], about?: string[], whole?: boolean, isStuck?: boolean, repeats?: number}} Step
  * @typedef {(picture: Picture, hosts: Described[], selected: string) => void} Listener
  */
 
@@ -13,7 +13,11 @@ const STEPS_MAX = 2000;
 /** If more steps than this are waiting, the live page skips to the newest ones. */
 const WAITING_MAX = 8;
 /** The shortest and the longest time for which a step stays, in milliseconds. */
-const [SHORTEST, LONGEST] = [1500, 2500];
+const [SHORTEST, LONGEST] = [2000, 2500];
+/** The same time for a recorded step in which an export runs out, and the pause between two drawings of its clock. */
+const [COUNTDOWN, CLOCK_TICK] = [5000, 200];
+/** A sentence is folded if it repeats one of so many lines above it. */
+const FOLD_DISTANCE = 3;
 /** The same time while the live page is several steps behind the cluster. */
 const CATCH_UP_STEP = 500;
 /** A picture with more hosts than this has a filter. */
@@ -25,6 +29,15 @@ const ICONS = {
   pause: "M3 2h4v12H3zM9 2h4v12H9z",
 };
 
+/** @type {(picture: Picture, steps: Step[]) => Picture} */
+const withSteps = (picture, steps) => {
+  const sum = new Map(picture);
+  for (const [key, value] of steps.flatMap((step) => Object.entries(step.set))) {
+    if (value === null) sum.delete(key);
+    else sum.set(key, value);
+  }
+  return sum;
+};
 
 /**
  * Whether the picture shows the user's own servers or site. It then teaches nothing, and so it shows
@@ -66,10 +79,13 @@ const createPlayer = (root, listener) => {
   let mode = listener ? "live" : "paused";
   /** @type {Picture} */
   let picture = new Map();
+  let previous = picture;
   let [at, timer, origin, chosen, isStuck] = [0, 0, 0, "", false];
-  // The subject that the reader has switched to: "System" or "Cluster".
-  let subject = "";
-  let hasRoles = false;
+  /** Draws the running clocks again. */
+  let ticker = 0;
+  /** When a playing step was shown, and for how long it stays. */
+  let stay = { since: 0, time: 1 };
+  let showsAllExports = false;
   let isReal = false;
   let isOutOfTouch = false;
 
@@ -78,32 +94,38 @@ const createPlayer = (root, listener) => {
     svg("svg", { viewBox: "0 0 16 16" }, svg("path", { d: ICONS[name] })));
   const [back, play, next] = [control("back", "Previous step"), control("play", "Play"), control("next", "Next step")];
   const now = html("button", { class: "now" });
-  const ring = svg("svg", { "class": "ring", "role": "group", "aria-label": "The hosts of the cluster" }, svg("g"), svg("g"));
-  const tiles = html("ul", { "class": "tiles", "aria-label": "Hosts without a vote" });
+  const band = html("section", { "class": "store", "aria-label": "The store" });
+  const scene = html("div", { class: "scene" }, band, html("div"), svg("svg", { "class": "lines", "aria-hidden": true }), html("div"));
+  const command = html("code", { class: "command" });
   const caption = html("p", { "class": "caption", "aria-live": "polite" });
   const bar = svg("svg", { "preserveAspectRatio": "none", "aria-hidden": true }, svg("path"), svg("path", { class: "stuck" }));
   const slider = /** @type {HTMLInputElement} */ (html("input", { "type": "range", "aria-label": "Step", "title": "Red marks a time in which the store was unavailable" }));
   const list = html("ol");
   const time = html("div", { class: "time" }, back, play, next, html("div", { class: "track" }, bar, slider), listener ? now : "");
-  const system = html("div", { class: "system" }, html("div"), svg("svg"));
-  const subjects = [["System", "Hosts by role, and who collects from whom"], ["Cluster", "The voters, their leader, and the other hosts"]]
-    .map(([name, title]) => html("button", { title, "data-subject": name }, name));
   const tally = html("div", { class: "tally" });
   const filter = /** @type {HTMLInputElement} */ (html("input",
     { "type": "search", "placeholder": "Filter hosts", "aria-label": "Filter hosts", "title": "A name, role or state. Separate several with commas." }));
-  const tools = html("div", { class: "tools" }, html("div", { class: "subjects" }, ...subjects), tally, filter);
+  const tools = html("div", { class: "tools" }, tally, filter);
   const remark = html("p", { class: "remark" });
-  const stage = html("section", { "class": "stage", "aria-label": "Hosts" }, tools,
-    html("div", { class: "scene" }, system, ring, tiles, remark), caption, listener ? "" : time);
+  // The controls of a recording stand above its picture, where a phone shows them first.
+  const stage = html("section", { "class": "stage", "aria-label": "Hosts" }, listener ? "" : time,
+    html("div", { class: "telling" }, command, caption), tools, scene, remark);
   const unfold = html("button", { "class": "unfold", "aria-expanded": false });
   const story = html("section", { "class": "history", "aria-label": "What happened" },
-    html("div", { class: "heading" }, html(listener ? "h2" : "b", {}, "What happened"), unfold),
+    html("div", { class: "heading" }, listener ? html("h2", {}, "What happened") : "", unfold),
     listener ? time : "", html("div", { class: "story" }, list));
   const [left = root, right = root] = root.querySelectorAll(".column");
   right.prepend(story);
   left.prepend(stage);
 
-  /** Returns the places for parcels, if the ring is shown. */
+  /** The time that the clocks show. A recording passes the time between two steps faster than it was. */
+  const clockTime = () => {
+    if (mode === "live" && at === steps.length - 1) return Date.now();
+    if (mode !== "playing" || !steps[at + 1]) return steps[at].t;
+    return steps[at].t + (steps[at + 1].t - steps[at].t) * Math.min(1, (Date.now() - stay.since) / stay.time);
+  };
+
+  /** Returns the lines along which parcels travel. */
   const draw = () => {
     /** @type {Cluster} */
     const cluster = picture.get("cluster");
@@ -114,19 +136,36 @@ const createPlayer = (root, listener) => {
     for (const host of all) host.attributes["aria-pressed"] = host.name === selected;
     if (listener) listener(picture, all, selected);
 
-    const isSystem = subject ? subject === "System" : hasRoles || isAtWork(picture);
     root.classList.toggle("stale", isStale);
-    stage.classList.toggle("of-system", isSystem);
-    subjects.forEach((button) => button.setAttribute("aria-pressed", String((button.dataset.subject === "System") === isSystem)));
-    tools.hidden = Boolean(cluster.foreign) && !isSystem;
     filter.hidden = all.length <= UNFILTERED_MAX && !filter.value;
-    const isLeaderless = isSystem && !isStale && hasOutage(cluster);
-    update(tally, [...isLeaderless ? [html("span", { "data-health": "failed" }, "no leader")] : [], ...drawTally(all, filter)]);
+    update(tally, drawTally(all, filter));
     remark.textContent = all.length && !all.some((host) => host.isWanted) ? "No host matches the filter." : "";
 
-    drawSystem(system, isSystem ? all : []);
-    const places = drawCluster(ring, tiles, picture, isSystem ? [] : all);
-    return isSystem ? undefined : places;
+    const moment = { picture, previous, hosts: all, isStale };
+    const drawClocks = () => {
+      drawStore(band, moment, clockTime(), showsAllExports);
+      if (mode === "paused" || isStale || !isCounting(picture, clockTime())) clearInterval(ticker);
+    };
+    clearInterval(ticker);
+    ticker = window.setInterval(drawClocks, CLOCK_TICK);
+    drawClocks();
+    return drawHosts(scene, moment);
+  };
+
+  /** A recording is as high as its highest step, so that nothing jumps while it plays. */
+  const reserveHeight = () => {
+    const shown = [picture, previous];
+    for (const part of [band, scene]) {
+      part.style.minHeight = "";
+      picture = new Map();
+      const heights = steps.map((step) => {
+        picture = withSteps(picture, [step]);
+        draw();
+        return part.offsetHeight;
+      });
+      part.style.minHeight = `${Math.max(...heights)}px`;
+    }
+    [picture, previous] = shown;
   };
 
   /** The list has no scroll bar. It shows the steps around the present one, or all of them. */
@@ -141,6 +180,7 @@ const createPlayer = (root, listener) => {
   };
   const redraw = () => {
     if (!steps.length) return;
+    if (!listener) reserveHeight();
     draw();
     revealStep();
   };
@@ -151,25 +191,25 @@ const createPlayer = (root, listener) => {
     const before = at;
     at = Math.max(0, Math.min(steps.length - 1, to));
     const failures = below(picture, "resource/").filter(([, it]) => it.error).map(([key]) => `resource/${key}`);
-    picture = new Map();
-    for (const [key, value] of steps.slice(0, at + 1).flatMap((step) => Object.entries(step.set))) {
-      if (value === null) picture.delete(key);
-      else picture.set(key, value);
-    }
+    previous = withSteps(new Map(), steps.slice(0, at || 1));
+    picture = withSteps(previous, [steps[at]]);
+    stay.since = Date.now();
     // A new failure selects its host.
     /** @type {(key: string) => boolean} */
     const isNewFailure = (key) => key.startsWith("resource/") && (picture.get(key) || {}).error && !failures.includes(key);
     if (moves && Object.keys(steps[at].set).some(isNewFailure)) chosen = "";
-    const places = draw();
+    const lines = draw();
     if (at === before && list.querySelector(".here") === list.children[at]) return;
     const isCalm = matchMedia("(prefers-reduced-motion: reduce)").matches;
-    sendParcels(ring, places || new Map(), places && moves && !isCalm ? steps[at].go : []);
+    sendParcels(scene, lines, moves && !isCalm ? steps[at].go : []);
     caption.textContent = steps[at].say;
+    command.textContent = steps[at].run ? `$ ${String(steps[at].run).replace(/\n/g, "; ")}` : "";
     slider.value = String(at);
     slider.setAttribute("aria-valuetext", steps[at].say);
     list.querySelectorAll(".here").forEach((line) => line.removeAttribute("class"));
     list.children[at].className = "here";
     revealStep();
+    if (at === steps.length - 1) root.dispatchEvent(new Event("ended"));
   };
 
   const labelLiveButton = () => {
@@ -194,7 +234,25 @@ const createPlayer = (root, listener) => {
     show(mode === "live" && waiting > WAITING_MAX ? steps.length - 1 : at + 1, true);
     const gap = mode === "live" || at + 1 === steps.length ? 0 : steps[at + 1].t - steps[at].t;
     const isBehind = mode === "live" && waiting > 2;
-    timer = window.setTimeout(advance, isBehind ? CATCH_UP_STEP : Math.max(SHORTEST, Math.min(LONGEST, gap)));
+    const longest = isCounting(picture, steps[at].t) ? COUNTDOWN : LONGEST;
+    stay.time = isBehind ? CATCH_UP_STEP : Math.max(SHORTEST, Math.min(longest, gap));
+    timer = window.setTimeout(advance, stay.time);
+  };
+
+  /**
+   * Hides an earlier line with the same sentence, unless a command has come between them.
+   * @type {(step: Step) => number} Returns how often the sentence has been told.
+   */
+  const foldRepeats = (step) => {
+    const earlier = [...list.querySelectorAll("li:not([data-folded])")].slice(-FOLD_DISTANCE).reverse();
+    for (const line of step.run ? [] : earlier) {
+      const { say, run, repeats = 1 } = steps[[...list.children].indexOf(line)];
+      if (run) break;
+      if (say !== step.say) continue;
+      line.setAttribute("data-folded", "");
+      return repeats + 1;
+    }
+    return 1;
   };
 
   /** @type {(step: Step) => void} */
@@ -206,17 +264,17 @@ const createPlayer = (root, listener) => {
     const cluster = /** @type {Cluster | undefined} */ (step.set.cluster);
     isStuck = cluster ? hasOutage(cluster) : isStuck;
     isReal = cluster ? Boolean(cluster.contact) : isReal;
-    // A site with roles or groups is the subject of all steps, also of those before its deploy.
-    hasRoles = hasRoles || below(new Map(Object.entries(step.set)), "site/").some(([, it]) => it && (it.roles || it.groups));
     if (!step.say && steps.length) {
       Object.assign(steps[steps.length - 1].set, step.set);
     } else {
+      step.repeats = foldRepeats(step);
       steps.push(step);
       const commands = step.run ? step.run.split("\n").map((line) => html("code", {}, `$ ${line}`)) : [];
       // A live page shows the time of day, and a recording counts seconds.
       const when = listener ? new Date(step.t).toTimeString().slice(0, 8) : `${((step.t - origin) / 1000).toFixed(1)}\u00a0s`;
       list.append(html("li", {}, html("button", { tabindex: -1 },
-        html("time", {}, when), html("span", {}, ...commands, step.say))));
+        html("time", {}, when), html("span", {}, ...commands, step.say),
+        step.repeats > 1 ? html("small", {}, `${step.repeats} times`) : "")));
     }
     steps[steps.length - 1].isStuck = isStuck;
     if (steps.length > STEPS_MAX) {
@@ -251,6 +309,7 @@ const createPlayer = (root, listener) => {
   const goLive = () => {
     if (mode !== "live") jump(steps.length - 1);
     if (!timer) setMode("live");
+    redraw();
   };
   back.addEventListener("click", () => jump(at - 1));
   next.addEventListener("click", () => jump(at + 1, true));
@@ -285,10 +344,11 @@ const createPlayer = (root, listener) => {
     // In a book, the arrow keys would turn the page.
     event.stopPropagation();
   });
-  subjects.forEach((button) => button.addEventListener("click", () => {
-    subject = button.dataset.subject || "";
+  band.addEventListener("click", ({ target }) => {
+    if (!(target instanceof Element && target.matches(".more"))) return;
+    showsAllExports = !showsAllExports;
     redraw();
-  }));
+  });
   filter.addEventListener("input", redraw);
   tally.addEventListener("click", ({ target }) => {
     if (!(target instanceof HTMLButtonElement)) return;
@@ -299,8 +359,11 @@ const createPlayer = (root, listener) => {
     unfold.setAttribute("aria-expanded", String(story.classList.toggle("unfolded")));
     revealStep();
   });
-  // The caption is as wide as the picture, and its height never changes.
-  new ResizeObserver(() => requestAnimationFrame(redraw)).observe(caption);
+  let width = 0;
+  new ResizeObserver(() => {
+    if (width !== scene.clientWidth) requestAnimationFrame(redraw);
+    width = scene.clientWidth;
+  }).observe(scene);
   if (listener) new ResizeObserver(() => steps.length && revealStep()).observe(list);
 
   /**
@@ -324,6 +387,9 @@ addEventListener("DOMContentLoaded", () => {
   for (const figure of document.querySelectorAll("figure.view[data-steps]")) {
     const root = html("div", { class: "player" });
     figure.children[0].replaceWith(root);
+    // A folded text right below a recording is its answer, which opens at the end.
+    const answer = figure.nextElementSibling;
+    if (answer instanceof HTMLDetailsElement) root.addEventListener("ended", () => answer.open = true);
     createPlayer(root).add(JSON.parse(figure.getAttribute("data-steps") || "[]"));
   }
 });

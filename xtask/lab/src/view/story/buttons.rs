@@ -4,17 +4,8 @@ use serde::Serialize;
 
 use super::world::{Host, World};
 use crate::cluster::plan::names;
-use crate::project::FIRST_SITE;
+use crate::project::{FIRST_GRAPH, FIRST_SITE};
 use crate::view::observation::Power;
-
-/// The versions of the first site: the name of each graph, and its directory.
-const FIRST: (&str, &str) = ("hello", FIRST_SITE);
-const CHANGED: (&str, &str) = ("hello-changed", "examples/hello/changed");
-const BROKEN: (&str, &str) = ("hello-broken", "examples/hello/broken");
-/// The hosts of that site which export their address.
-const WEB_SERVERS: [&str; 2] = ["h2", "h3"];
-/// `quorate deploy` ends with this code if a host has failed.
-const DEPLOY_FAILED: u8 = 6;
 
 /// Something that the viewer can do.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -26,9 +17,6 @@ pub struct Button {
     label: &'static str,
     /// The arguments of `cargo xtask`. No argument contains a space.
     pub command: String,
-    /// The exit code with which the command is meant to end.
-    #[serde(skip)]
-    pub exit: u8,
 }
 
 impl Button {
@@ -46,24 +34,26 @@ fn button(
     verb: &str,
 ) -> Button {
     let command = format!("cluster{} {verb}", names::flag(&world.settings.name));
-    Button { word, node: node.to_owned(), label, command, exit: 0 }
+    Button { word, node: node.to_owned(), label, command }
 }
 
-/// The name of the graph, if a host runs a version of the first site.
-pub(super) fn example<'a>(world: &'a World, host: &str) -> Option<&'a str> {
-    let status = &world.hosts.get(host).filter(|host| host.power == Power::Running)?.status;
-    let graph = status.deploy.and(Some(status.graph.as_str()));
-    graph.filter(|graph| [FIRST.0, CHANGED.0, BROKEN.0].contains(graph))
+pub(super) fn runs_first_site(world: &World, host: &str) -> bool {
+    let host = world.hosts.get(host).filter(|host| host.power == Power::Running);
+    host.is_some_and(|host| host.status.deploy.is_some() && host.status.graph == FIRST_GRAPH)
 }
 
 pub(super) fn of_host(world: &World, node: &str) -> Vec<Button> {
     let numbered = world.settings.foreign.get(node).map_or(node, String::as_str);
     let verb = |word, label| button(world, node, word, label, &format!("{word} {numbered}"));
-    let mut buttons = vec![match world.hosts.get(node).map(|host| host.power) {
-        Some(Power::Running) => verb("kill", "Kill"),
-        Some(Power::Paused) => verb("unpause", "Unfreeze"),
-        _ => verb("start", "Start"),
-    }];
+    // Without its only voter, a cluster has nothing left to show. `dev`, which has a banner, also
+    // tries how a host comes back.
+    let is_only_voter = world.voters().eq([node]) && world.banner.is_none();
+    let mut buttons = match world.hosts.get(node).map(|host| host.power) {
+        Some(Power::Running) if is_only_voter => Vec::new(),
+        Some(Power::Running) => vec![verb("kill", "Kill")],
+        Some(Power::Paused) => vec![verb("unpause", "Unfreeze")],
+        _ => vec![verb("start", "Start")],
+    };
     let cuts = world.cut_count(node);
     if !world.settings.local && world.is_running(node) && cuts + 1 < world.hosts.len() {
         buttons.push(verb("isolate", "Cut off"));
@@ -81,7 +71,7 @@ pub(super) fn of_host(world: &World, node: &str) -> Vec<Button> {
         }
         buttons.push(Button { command: String::new(), ..verb(Button::REBUILD, "Rebuild") });
     }
-    if example(world, node).is_some() && (node == "h1" || WEB_SERVERS.contains(&node)) {
+    if runs_first_site(world, node) {
         let command = format!("exec {node} -- rm /tmp/hello-{node}/index.html");
         buttons.push(button(world, node, "delete", "Delete its page", &command));
     }
@@ -95,61 +85,19 @@ fn is_idle(host: &Host) -> bool {
     status.has_file && status.graph == "site" && is_empty
 }
 
-/// With `has_both`, the list has both changes. The page may still show the earlier one.
-pub(super) fn of_cluster(world: &World, has_both: bool) -> Vec<Button> {
-    // An example must not replace the site that the user is editing.
-    if world.banner.is_some() {
+pub(super) fn of_cluster(world: &World) -> Vec<Button> {
+    // `dev`, which has a banner, takes its hosts and its site from the user.
+    if world.banner.is_some() || world.settings.manual || !world.has_store() {
         return Vec::new();
     }
 
-    if world.has_store() && !world.settings.manual && world.hosts.values().all(is_idle) {
-        let command = format!("deploy {FIRST_SITE}");
-        return vec![button(world, "", "deploy", "Deploy the example site", &command)];
-    }
-
-    let running = world
-        .hosts
-        .iter()
-        .filter_map(|(name, host)| Some((example(world, name)?, host.status.deploy)));
-    let Some((graph, _)) = running.max_by_key(|(_, id)| *id) else { return Vec::new() };
-    let deploy = |word, label, (_, directory)| {
-        button(world, "", word, label, &format!("deploy {directory} --steps 1,all --again"))
-    };
-
     let mut buttons = Vec::new();
-    if has_both || graph != CHANGED.0 {
-        buttons.push(deploy("change", "Deploy a change", CHANGED));
+    if world.hosts.values().all(is_idle) {
+        let command = format!("deploy {FIRST_SITE}");
+        buttons.push(button(world, "", "deploy", "Deploy the example site", &command));
     }
-    if has_both || graph == CHANGED.0 {
-        buttons.push(deploy("revert", "Deploy a change", FIRST));
-    }
-    // Only a web server can notice that the change is broken.
-    let can_fail = |host: &&str| {
-        example(world, host).is_some() && world.cut_count(host) * 2 < world.hosts.len()
-    };
-    if WEB_SERVERS.iter().any(can_fail) {
-        let broken = deploy("break", "Deploy a broken change", BROKEN);
-        buttons.push(Button { exit: DEPLOY_FAILED, ..broken });
+    if world.has_quorum() && world.hosts.len() < usize::from(names::MOST_NODES) {
+        buttons.push(button(world, "", "add", "Add a host", "node add"));
     }
     buttons
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn versions_of_the_first_site_differ_in_one_line() {
-        let lines = |(graph, directory): (&str, &str)| {
-            let file = crate::paths::root().join(directory).join("site.yaml");
-            let text = std::fs::read_to_string(file).unwrap();
-            let text = text.replace(&format!("graph: {graph}\n"), "");
-            Vec::from_iter(text.lines().map(str::to_owned))
-        };
-        let first = lines(FIRST);
-        for other in [lines(CHANGED), lines(BROKEN)] {
-            assert_eq!(other.len(), first.len());
-            assert_eq!(other.iter().zip(&first).filter(|(new, old)| new != old).count(), 1);
-        }
-    }
 }

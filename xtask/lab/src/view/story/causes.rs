@@ -56,6 +56,14 @@ pub(super) fn groups<'a>(burst: &'a [Observation], world: &World) -> Vec<Vec<Mem
     let mut groups = Groups::default();
     let (mut statuses, mut outdated) = (BTreeMap::new(), BTreeSet::new());
     let mut collected = Vec::new();
+    // A command records the end of a cut only after the hosts have noticed it.
+    let heals = |observation: &Observation| match &observation.what {
+        What::Cuts(cuts) => *cuts != world.cuts && cuts.is_subset(&world.cuts),
+        _ => false,
+    };
+    if burst.iter().any(heals) {
+        groups.place(Key::Cuts, 0);
+    }
     for observation in burst {
         let host = observation.host.as_str();
         let place = match &observation.what {
@@ -64,7 +72,7 @@ pub(super) fn groups<'a>(burst: &'a [Observation], world: &World) -> Vec<Vec<Mem
                 outdated.remove(host);
                 continue;
             }
-            What::Collected(_) => {
+            What::Collected(_) | What::Exports(_) => {
                 collected.push(Member { observation, is_outdated: false });
                 continue;
             }

@@ -3,10 +3,12 @@
 //! Observations that follow each other closely are a burst. `causes` sorts a burst into groups, one
 //! for each cause. `world` applies a group and returns the news, and `words` makes a sentence of
 //! them. `picture` describes the world as keys and values; a step has those that have changed.
+//! `exports` knows what is in the store, and why a host collects.
 //! A snapshot of a real cluster is complete, so it waits for no burst. `store` finds its news.
 
 mod buttons;
 mod causes;
+mod exports;
 mod picture;
 mod store;
 #[cfg(test)]
@@ -20,7 +22,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 pub use self::buttons::Button;
-use self::words::News;
+use self::words::{News, Travel};
 use self::world::World;
 use super::observation::{Observation, What};
 
@@ -48,8 +50,8 @@ pub struct Step {
     pub say: String,
     /// The keys that have changed. Null removes a key.
     pub set: Picture,
-    /// What travels: from where, to where, and its label.
-    pub go: Vec<(String, String, String)>,
+    /// What travels between the hosts and the store.
+    pub go: Vec<Travel>,
     /// The hosts that the step concerns. The page reads their details again.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub about: Vec<String>,
@@ -83,7 +85,8 @@ impl Story {
     /// Begins a story at the time `now`. The first step sets everything that is `known`.
     pub fn begin(mut known: Vec<Observation>, now: u64, has_buttons: bool) -> (Story, Step) {
         let mut story = Story { has_buttons, began: now, ..Story::default() };
-        known.sort_by_key(|it| it.t);
+        // The files of a host count only once that host is known.
+        known.sort_by_key(|it| (it.t, matches!(it.what, What::Collected(_))));
         story.world.look_ahead(&known);
         for observation in &known {
             story.world.apply(observation, false);
@@ -148,7 +151,7 @@ impl Story {
     /// The buttons that the page offers now.
     pub fn buttons(&self) -> Vec<Button> {
         let hosts = self.world.hosts.keys().flat_map(|host| buttons::of_host(&self.world, host));
-        hosts.chain(buttons::of_cluster(&self.world, true)).collect()
+        hosts.chain(buttons::of_cluster(&self.world)).collect()
     }
 
     /// Describes what every run of the same commands ends with: roles, deploys and failures.
@@ -189,7 +192,7 @@ impl Story {
         let step = Step {
             run: run.flatten().filter(|command| !command.is_empty()),
             say: words::sentence(&news, &self.world),
-            go: words::travels(&news, &self.world),
+            go: words::travels(&news),
             ..Step::default()
         };
         let hosts = if self.world.is_real() {

@@ -1,11 +1,10 @@
-//! Describes the world as the keys and values that `page/draw.js` draws. Its types list the fields.
-
-use std::collections::{BTreeMap, BTreeSet};
+//! Describes the world as the keys and values that the page draws. `page/model.js` has the fields.
 
 use serde_json::{Value, json};
 
 use super::world::{Deploy, Host, World, sorted};
 use super::{Picture, buttons};
+use crate::view::collected::{FILES_MAX, FileExcerpt};
 use crate::view::observation::{Banner, Power, Role, VERSION, plain};
 
 /// A longer banner would push the picture far down. The terminal has all of it.
@@ -20,7 +19,6 @@ pub(super) fn cluster(world: &World, has_buttons: bool) -> Picture {
         }
         picture.insert(key, value);
     };
-    let ring = world.ring();
     let is_foreign = !world.settings.foreign.is_empty() && !world.has_store();
     for (name, host) in &world.hosts {
         let election = match &world.leader {
@@ -34,7 +32,11 @@ pub(super) fn cluster(world: &World, has_buttons: bool) -> Picture {
             _ if is_down && world.is_real() => "offline",
             _ => role(host),
         };
-        let is_cut_from_most = world.cut_count(name) * 2 >= world.hosts.len();
+        let is_isolated = if world.has_store() {
+            world.cut_count(name) > 0 && !world.reaches_store(name)
+        } else {
+            world.cut_count(name) * 2 >= world.hosts.len()
+        };
         let reason = status.reason.as_ref().filter(|_| !is_down && status.role != Role::Waiting);
         put(
             format!("host/{name}"),
@@ -42,9 +44,8 @@ pub(super) fn cluster(world: &World, has_buttons: bool) -> Picture {
                 "role": role,
                 "election": election,
                 "reason": reason,
-                "ring": ring.contains(name.as_str()),
                 "down": is_down,
-                "isolated": election != Some("leader") && is_cut_from_most,
+                "isolated": is_isolated,
                 "votes": world.members.get(name) == Some(&Role::Voter),
                 "trouble": is_down || host.lacks_quorum || status.role == Role::Blocked,
                 "more": Some(status.more).filter(|more| *more > 0),
@@ -65,6 +66,22 @@ pub(super) fn cluster(world: &World, has_buttons: bool) -> Picture {
     for (id, one) in &world.deploys {
         put(format!("deploy/{id}"), deploy(one));
     }
+    for (from, id) in world.unlisted_exports() {
+        put(format!("export/{from}/{id}"), json!({"from": from, "id": id}));
+    }
+    for export in &world.exports {
+        let from = world.node(&export.from);
+        let row = json!({
+            "from": from,
+            "id": export.id,
+            "value": export.value,
+            "private": export.value.is_none(),
+            "lifetime": export.lifetime,
+            "permanent": export.lifetime.is_none(),
+            "expires": world.expiry(export),
+        });
+        put(format!("export/{from}/{}", export.id), row);
+    }
     for (one, other) in &world.cuts {
         put(format!("link/{one}/{other}"), json!({"cut": true}));
     }
@@ -84,10 +101,10 @@ pub(super) fn cluster(world: &World, has_buttons: bool) -> Picture {
             "why": world.contact_error,
             "leader": world.leader,
             "voters": [world.voters().filter(is_up).count(), world.voters().count()],
-            "exports": world.hosts.iter().map(|(name, it)| exports(world, name, it)).sum::<usize>(),
+            "lacks_quorum": !world.is_real() && !world.has_quorum(),
             "focus": world.focus,
-            "page": has_buttons && buttons::example(world, "h1").is_some(),
-            "buttons": has_buttons.then(|| buttons::of_cluster(world, false)),
+            "page": has_buttons && buttons::runs_first_site(world, "h1"),
+            "buttons": has_buttons.then(|| buttons::of_cluster(world)),
         }),
     );
     picture
@@ -96,28 +113,15 @@ pub(super) fn cluster(world: &World, has_buttons: bool) -> Picture {
 /// The part that a host plays in the user's system.
 fn site(world: &World, name: &str, host: &Host) -> Value {
     let status = &host.status;
-    let others = |names: &BTreeSet<String>| {
-        let nodes = names.iter().map(|it| world.node(it));
-        Vec::from_iter(nodes.filter(|it| it != name && world.hosts.contains_key(it)))
-    };
-    let mut sources = others(&status.collects_from);
-    // Older agents and recordings name an exporting host only with each resource.
-    if status.collects_from.is_empty() && host.former_sources.is_empty() && !status.has_place() {
-        sources = others(&status.resources.values().filter_map(|it| it.from.clone()).collect());
-    }
+    let sources = status.collects_from.iter().map(|source| world.node(source));
+    let sources = sources.filter(|source| source != name && world.hosts.contains_key(source));
     let ports = world.ports.iter().filter(|it| it.host == name);
-    let mut labels = BTreeMap::new();
-    for (exporter, ids) in &host.collected.exports {
-        labels.insert(world.node(exporter), ids.join(", "));
-    }
 
     json!({
-        "labels": Some(labels).filter(|labels| !labels.is_empty()),
-        "files": host.collected.files,
+        "files": files(host),
         "roles": status.roles,
         "groups": status.groups,
-        "sources": sources,
-        "former": others(&host.former_sources),
+        "sources": Vec::from_iter(sources),
         "drained": status.drained,
         "paused": status.paused,
         "busy": status.busy,
@@ -125,6 +129,29 @@ fn site(world: &World, name: &str, host: &Host) -> Value {
         "waits": status.waits,
         "ports": Vec::from_iter(ports),
     })
+}
+
+/// The files that a host collects. Until it has listed them, and in a recording of 0.10, its status
+/// has at least their IDs.
+fn files(host: &Host) -> Vec<FileExcerpt> {
+    if !host.collected.files.is_empty() {
+        return host.collected.files.clone();
+    }
+    let mut files = Vec::new();
+    for (id, resource) in &host.status.resources {
+        if let (Some(name), Some(from)) = (id.strip_circumfix("file[", "]"), &resource.from) {
+            let (id, path, from) = (id.clone(), name.to_owned(), vec![from.clone()]);
+            files.push(FileExcerpt {
+                id,
+                path,
+                from,
+                others: resource.others,
+                ..Default::default()
+            });
+        }
+    }
+    files.truncate(FILES_MAX);
+    files
 }
 
 /// The resources of one host.
@@ -150,18 +177,6 @@ fn role(host: &Host) -> &'static str {
         (_, Role::Blocked) => "blocked",
         (_, Role::NoAgent) => "no agent",
     }
-}
-
-/// The exports of a host that is down expire. They count while another host still has one.
-fn exports(world: &World, name: &String, host: &Host) -> usize {
-    if world.is_real() {
-        return host.status.exports;
-    }
-    let running = world.hosts.values().filter(|it| it.power == Power::Running);
-    let mut resources = running.flat_map(|it| it.status.resources.values());
-    let is_live =
-        host.power == Power::Running || resources.any(|it| it.from.as_ref() == Some(name));
-    if is_live { host.exports.len().max(host.status.exports) } else { 0 }
 }
 
 fn state(deploy: &Deploy) -> &'static str {

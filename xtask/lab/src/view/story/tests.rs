@@ -60,10 +60,10 @@ fn election_is_told_in_order_whatever_its_times_say() {
         event(1_103, "h2", "election elected 2"),
     ]);
     let expected = [
-        "h1 is killed. The cluster has no leader and cannot accept writes.",
+        "h1 is killed, so the store has no leader and accepts no writes.",
         "h2 asks for votes.",
         "h3 votes for h2.",
-        "h2 becomes the leader. The cluster had no leader for 1.0\u{a0}s.",
+        "h2 becomes the leader, after 1.0\u{a0}s without one.",
     ];
     assert_eq!(said, expected);
 }
@@ -78,7 +78,7 @@ fn late_rival_does_not_depose_the_winner() {
         event(1_103, "h3", "election elected 2"),
     ]);
     assert_eq!(said[1], "h2 and h3 ask for votes.");
-    assert!(said.len() == 3 && said[2].starts_with("h2 becomes the leader."), "{said:?}");
+    assert!(said.len() == 3 && said[2].starts_with("h2 becomes the leader,"), "{said:?}");
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn late_events_of_the_winner_are_no_second_election() {
         event(2_500, "h2", "election candidate 2"),
         event(2_501, "h2", "election elected 2"),
     ]);
-    assert_eq!(said[1..], ["h2 becomes the leader. The cluster had no leader for 1.0\u{a0}s."]);
+    assert_eq!(said[1..], ["h2 becomes the leader, after 1.0\u{a0}s without one."]);
 }
 
 #[test]
@@ -130,7 +130,7 @@ fn restart_leaves_a_host_in_its_step_of_the_deploy() {
         seen(t, "h1", "event", event)
     };
     let (_, steps) = tell([applied(100, 1), applied(9_000, 2)]);
-    assert_eq!(steps[2].say, "h1 applies deploy 2.");
+    assert_eq!(steps[2].say, "h1 applies deploy 2 again.");
     assert_eq!(sum(&steps)["deploy/2"]["steps"], json!([["h1"], []]));
 }
 
@@ -140,7 +140,7 @@ fn status_names_the_leader_if_etcd_uses_other_words() {
         seen(100, "h1", "power", json!("killed")),
         status(2_100, "h3", "h3", json!([])),
     ]);
-    assert_eq!(said[1], "h3 becomes the leader. The cluster had no leader for 2.0\u{a0}s.");
+    assert_eq!(said[1], "h3 becomes the leader, after 2.0\u{a0}s without one.");
 }
 
 #[test]
@@ -159,10 +159,8 @@ fn loss_of_the_majority_ends_the_writes() {
             .zip(["h2", "h3"])
             .map(|(t, it)| seen(t, it, "power", json!("killed"))),
     );
-    assert_eq!(
-        said,
-        ["h2 is killed.", "h3 is killed. The cluster has no leader and cannot accept writes."]
-    );
+    let loss = "so the store has lost its quorum: it accepts no writes, and no export expires.";
+    assert_eq!(said, ["h2 is killed.".to_owned(), format!("h3 is killed, {loss}")]);
 }
 
 #[test]
@@ -173,9 +171,8 @@ fn short_cut_needs_no_election() {
         seen(600, "", "cuts", json!([])),
     ]);
     let expected = [
-        "h1 is cut off from h2 and h3. The cluster has no leader and cannot accept writes.",
-        "h1 can reach h2 and h3 again. h1 becomes the leader. \
-         The cluster had no leader for 0.5\u{a0}s.",
+        "h1 is cut off from h2 and h3, so the store has no leader and accepts no writes.",
+        "h1 can reach h2 and h3 again. h1 becomes the leader, after 0.5\u{a0}s without one.",
     ];
     assert_eq!(said, expected);
 }
@@ -193,7 +190,7 @@ fn failure_outlasts_an_older_status_and_the_rollback() {
     let rollback = [event(200, "h2", "deploy rolled-back 2"), event(201, "h2", "deploy applied 1")];
     let (_, steps) = tell(failure.into_iter().chain(rollback));
     assert_eq!(sum(&steps)["deploy/2"]["error"], "exec[a] on h2: why");
-    assert!(steps.iter().any(|it| it.say == "Deploy 2 is rolled back. h2 returns to deploy 1."));
+    assert!(steps.iter().any(|it| it.say == "Deploy 2 is rolled back, so h2 returns to deploy 1."));
 }
 
 #[test]
@@ -255,37 +252,109 @@ fn retries_of_a_failure_are_told_once() {
     assert_eq!(said, ["exec[a] fails on h1: why.", "exec[a] recovers on h1."]);
 }
 
-#[test]
-fn export_is_told_before_its_collection() {
-    let said = sentences([
-        event(100, "h2", "resource changed file[a] export"),
-        event(101, "h1", "export published file[a]"),
-        event(102, "h3", "resource changed file[a] export"),
-    ]);
-    assert_eq!(said, ["h1 exports file[a].", "h2 and h3 collect file[a]."]);
+/// The status of a voter that collects from these hosts.
+fn collector(t: u64, host: &str, sources: &[&str]) -> Observation {
+    let mut seen = status(t, host, "h1", json!([]));
+    if let What::Status(status) = &mut seen.what {
+        status.collects_from = sources.iter().map(|source| (*source).to_owned()).collect();
+    }
+    seen
+}
+
+/// The store has a greeting of each of these hosts.
+fn greetings(t: u64, hosts: &[&str]) -> Observation {
+    let row = |host| json!({"from": host, "id": "value[a]", "value": "hi", "lifetime": 10});
+    seen(t, "", "exports", hosts.iter().map(row).collect())
+}
+
+/// h1 gathers the greetings of h2 and h3 into a page. Then the `later` things happen.
+fn tell_of_page(later: impl IntoIterator<Item = Observation>) -> Vec<Step> {
+    let files = json!([{"id": "file[page]", "path": "/www/page", "lines": ["h2", "h3"]}]);
+    let start = [
+        collector(0, "h1", &["h2", "h3"]),
+        seen(0, "h1", "collected", json!({"files": files})),
+        greetings(0, &["h2", "h3"]),
+    ];
+    tell(start.into_iter().chain(later)).1
 }
 
 #[test]
-fn export_travels_from_host_to_host() {
+fn export_travels_through_the_store() {
     let (_, steps) = tell([
-        event(100, "h1", "export published file[a]"),
-        event(101, "h2", "resource changed file[a] export"),
-        status(102, "h2", "h1", json!([{"id": "file[a]", "from": ["h1"]}])),
+        greetings(0, &[]),
+        event(100, "h2", "resource changed value[a] export"),
+        event(101, "h1", "export published value[a]"),
+        collector(102, "h2", &["h1"]),
+        greetings(103, &["h1"]),
     ]);
-    let ways = Vec::from_iter(steps.iter().flat_map(|step| &step.go));
-    assert_eq!(json!(ways), json!([["h1", "h2", "file[a]"]]));
+    assert_eq!(steps[1].say, "h1 exports value[a] to the store.");
+    assert_eq!(steps[1].set["export/h1/value[a]"]["value"], "hi");
+    assert_eq!(steps[2].say, "h1's export is in the store, so h2 collects value[a].");
+
+    let travel = |host, way, label| json!([{"host": host, "way": way, "label": label}]);
+    assert_eq!(json!(steps[1].go), travel("h1", "export", "value[a]"));
+    assert_eq!(json!(steps[2].go), travel("h2", "collect", "exports"));
 }
 
 #[test]
-fn gathered_file_is_shown_and_rewritten() {
-    let files = json!([{"id": "file[page]", "path": "/page", "lines": ["h3"]}]);
-    let collected = json!({"exports": {"h3": ["value[a]"]}, "files": files});
-    let (_, steps) = tell([
-        event(100, "h1", "resource changed file[page] export"),
-        seen(200, "h1", "collected", collected),
+fn expiry_is_told_before_its_effect() {
+    let steps = tell_of_page([
+        seen(100, "h2", "power", json!("killed")),
+        event(11_000, "h1", "resource changed file[page] export"),
+        collector(11_001, "h1", &["h3"]),
+        greetings(12_000, &["h3"]),
     ]);
-    assert_eq!(steps[1].say, "h1 rewrites file[page] from the current exports.");
-    assert_eq!(sum(&steps)["site/h1"], json!({"labels": {"h3": "value[a]"}, "files": files}));
+    assert_eq!(steps[1].set["export/h2/value[a]"]["expires"], 10_100);
+    let said = Vec::from_iter(steps.iter().map(|step| &step.say).filter(|say| !say.is_empty()));
+    assert_eq!(said[1..], ["h2 is killed.", "h2's export has expired, so h1 rewrites page."]);
+    assert!(!sum(&steps).contains_key("export/h2/value[a]"));
+}
+
+#[test]
+fn expiry_is_told_if_nobody_collects() {
+    let killed = seen(100, "h2", "power", json!("killed"));
+    let said = sentences([greetings(0, &["h2"]), killed, greetings(11_000, &[])]);
+    assert_eq!(said, ["h2 is killed.", "h2's export has expired."]);
+}
+
+#[test]
+fn new_leader_restarts_the_clocks() {
+    let steps = tell_of_page([
+        seen(100, "", "cuts", json!([["h1", "h2"], ["h1", "h3"]])),
+        greetings(101, &["h1", "h2"]),
+        event(3_000, "h2", "election elected 2"),
+    ]);
+    let picture = sum(&steps);
+    assert_eq!(picture["export/h1/value[a]"]["expires"], 13_000);
+    assert_eq!(picture["export/h2/value[a]"]["expires"], Value::Null);
+    assert_eq!(picture["host/h1"]["isolated"], true);
+    assert_eq!(picture["host/h2"]["isolated"], Value::Null);
+}
+
+#[test]
+fn healed_host_catches_up_only_on_what_it_has_missed() {
+    let cause = |news: Option<Observation>| {
+        let steps = tell_of_page(news.into_iter().chain([
+            seen(100, "", "cuts", json!([["h1", "h2"], ["h1", "h3"]])),
+            seen(20_000, "", "cuts", json!([])),
+            event(22_000, "h1", "resource changed file[page] export"),
+        ]));
+        steps.last().unwrap().say.clone()
+    };
+    assert_eq!(cause(None), "h1 reads the store again, so h1 rewrites page.");
+    let change = event(21_000, "h2", "export published value[a]");
+    assert_eq!(cause(Some(change)), "h2's export has changed, so h1 rewrites page.");
+}
+
+#[test]
+fn recording_of_0_10_shows_its_exports_and_files() {
+    let lines = include_str!("recording-0.10.jsonl").lines();
+    let (_, steps) =
+        Story::of_recording(lines.map(|it| serde_json::from_str(it).unwrap()).collect());
+    let first = &steps[0].set;
+    assert_eq!(first["export/h2/value[address]"], json!({"from": "h2", "id": "value[address]"}));
+    assert_eq!(first["site/h1"]["files"][0]["path"], "/tmp/hello-h1/index.html");
+    assert!(steps.iter().any(|it| it.say == "h2's export has expired, so h1 rewrites index.html."));
 }
 
 #[test]
@@ -330,7 +399,7 @@ fn late_observations_still_share_a_step() {
         story.push(event(100, host, "deploy applied 2"), now);
         assert_eq!(story.steps(now), []);
     }
-    assert_eq!(story.steps(1_400)[0].say, "All hosts apply deploy 2.");
+    assert_eq!(story.steps(1_400)[0].say, "Deploy 2 is in the store, so all hosts apply it.");
     story.push(event(600, "h1", "resource changed exec[a] refresh"), 1_500);
     assert_eq!(story.steps(2_000)[0].say, "");
 }
@@ -365,7 +434,7 @@ fn nodes_of_other_software_miss_no_leader() {
     let said = Vec::from_iter(steps.iter().map(|step| &step.say));
     assert_eq!(said, ["Watching 2 nodes.", "db is killed."]);
     assert_eq!(steps[1].about, ["db"]);
-    assert_eq!(sum(&steps)["host/web"], json!({"role": "running", "ring": true}));
+    assert_eq!(sum(&steps)["host/web"], json!({"role": "running"}));
     assert_eq!(sum(&steps)["cluster"]["storeless"], true);
     assert_eq!(story.buttons()[0].command, "cluster start h2");
 }
@@ -383,22 +452,13 @@ fn example_is_offered_only_while_all_graphs_are_empty() {
 }
 
 #[test]
-fn drained_backend_loses_its_line() {
-    let balancer = |t, sources: &[&str]| {
-        let line = json!({"host": "h2", "role": "voter", "roles": ["lb"], "collects_from": sources,
-            "resources": [{"id": "file[a]", "from": ["h3"]}]});
-        seen(t, "h2", "status", json!(Status::of(&line)))
-    };
-    let (_, steps) = tell([balancer(100, &["h2", "h3"]), balancer(2_000, &["h2"])]);
-    assert_eq!(steps[1].set["site/h2"], json!({"roles": ["lb"], "sources": ["h3"]}));
-    assert_eq!(steps[2].set["site/h2"], json!({"roles": ["lb"], "former": ["h3"]}));
-    assert_eq!(steps[2].say, "h2 stops collecting from h3.");
-}
-
-#[test]
-fn older_agent_gets_its_lines_from_its_resources() {
-    let (_, steps) = tell([status(100, "h2", "h1", json!([{"id": "file[a]", "from": ["h3"]}]))]);
-    assert_eq!(sum(&steps)["site/h2"], json!({"sources": ["h3"]}));
+fn only_voter_cannot_be_killed() {
+    let members = json!({"1": ["h1", "voter"]});
+    let (story, _) = Story::of_recording(vec![
+        seen(0, "h1", "power", json!("running")),
+        seen(0, "h1", "status", json!({"role": "voter", "leads": true, "members": members})),
+    ]);
+    assert_eq!(Vec::from_iter(story.buttons().iter().map(|button| button.word)), ["add"]);
 }
 
 #[test]

@@ -3,13 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde::Serialize;
+
 use super::world::{World, sorted};
 use crate::ui::counted;
 use crate::view::observation::{Cause, Power, Role};
 use quorate_protocol::snapshot::Contact;
 
-/// Stands for the store. The picture has it at the leader.
-const STORE: &str = "store";
 /// A longer list of hosts is replaced by their number.
 const HOSTS_MAX: usize = 5;
 /// A longer list of resources is replaced by their number.
@@ -31,11 +31,12 @@ pub(super) enum News {
         is_cut: bool,
         other: String,
     },
+    NoQuorum,
+    NoLeader,
     /// A new role, with the reason.
     Role(Role, Option<String>),
     VotesAgain,
     HasQuorum,
-    NoLeader,
     AsksForVotes,
     VotesFor(String),
     Founds,
@@ -44,6 +45,8 @@ pub(super) enum News {
     /// The number of a deploy, its step, and the number of its steps.
     Stored(u64, (u32, u32)),
     Applies(u64, (u32, u32)),
+    /// A restarted agent applies the deploy that it had.
+    AppliesAgain(u64),
     RolledBack(u64),
     Returns(u64),
     NeverRan(u64),
@@ -52,17 +55,51 @@ pub(super) enum News {
     RejectsFile(String),
     Pauses(bool),
     Fails(String, String),
+    WorksAgain(String),
     /// Whether the export is published or withdrawn, and its ID.
     Exports(bool, String),
-    /// The ID of a resource, and what the run has done.
-    Restores(String, String),
+    /// The ID of a resource that has drifted.
+    Restores(String),
     Changes(Option<Cause>, String),
-    /// The exports have changed a gathered file.
+    /// Why hosts collect. The host of this news is the one that the reason is about.
+    Because(Reason),
+    /// An export has brought this resource or file.
+    Collects(String),
+    /// The exports have changed the gathered file with this name.
     Gathers(String),
+    /// The loss of an export has changed this resource or file.
+    Updates(String),
     Leaves(String),
-    WorksAgain(String),
-    /// Whether the host collects from another one again, or no longer.
-    CollectsFrom(bool, String),
+}
+
+/// Why a host collects.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Reason {
+    Expired,
+    Withdrawn,
+    Stored,
+    Changed,
+    /// The collecting host itself has been out of touch.
+    Reconnected,
+}
+
+/// Something that travels along the line between a host and the store.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Travel {
+    host: String,
+    way: Way,
+    label: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum Way {
+    /// A deploy comes from the store.
+    Deploy,
+    /// An export goes to the store.
+    Export,
+    /// Exports come from the store.
+    Collect,
 }
 
 /// A sentence, without its hosts and its objects.
@@ -83,6 +120,7 @@ impl News {
                 | News::Link { .. }
                 | News::Stored(..)
                 | News::Applies(..)
+                | News::AppliesAgain(_)
                 | News::RolledBack(_)
                 | News::RejectsFile(_)
                 | News::Pauses(_)
@@ -98,9 +136,21 @@ impl News {
         match self {
             News::Stored(_, step) => matches!(other, News::Applies(_, at) if at.1 == step.1),
             News::Changes(..) | News::WorksAgain(_) => {
-                matches!(other, News::Applies(..) | News::Returns(_))
+                matches!(other, News::Applies(..) | News::AppliesAgain(_) | News::Returns(_))
             }
+            News::NoLeader => *other == News::NoQuorum,
             _ => false,
+        }
+    }
+
+    /// The words that join this news to the one before it, if that is its cause or a second cause.
+    fn link_to(&self, before: &News) -> Option<&'static str> {
+        match (before, self) {
+            (News::Because(_), News::Because(_)) => Some(", and "),
+            (News::Because(_), News::Collects(_) | News::Gathers(_) | News::Updates(_))
+            | (News::Power(..) | News::Link { .. }, News::NoLeader | News::NoQuorum)
+            | (News::RolledBack(_), News::Returns(_)) => Some(", so "),
+            _ => None,
         }
     }
 
@@ -109,8 +159,9 @@ impl News {
         match self {
             News::Link { other: it, .. }
             | News::Exports(_, it)
-            | News::CollectsFrom(_, it)
-            | News::Restores(it, _)
+            | News::Collects(it)
+            | News::Updates(it)
+            | News::Restores(it)
             | News::Changes(_, it)
             | News::Gathers(it)
             | News::Leaves(it) => Some(it),
@@ -126,21 +177,15 @@ impl News {
         };
         let on = |before, after: &str| Phrase { before, ..of("", "", after) };
         let alone = |before| Phrase { before, ..Phrase::default() };
-        let step = |(step, steps): (u32, u32)| match steps {
-            1 => String::new(),
-            _ => format!("Step {step} of {steps}: "),
-        };
         match self {
             News::Opening(sentence) => alone(sentence.trim_end_matches('.').to_owned()),
             News::Contact(Contact::Live) => alone("The cluster is reachable and has quorum".into()),
-            News::Contact(Contact::NoQuorum) => {
-                alone("The cluster has lost quorum and cannot accept writes".into())
-            }
+            News::Contact(Contact::NoQuorum) | News::NoQuorum => alone(
+                "The store has lost its quorum: it accepts no writes, and no export expires".into(),
+            ),
             News::Contact(Contact::Lost) => alone("The connection to the cluster is lost".into()),
             News::Online(true) => of("is", "are", " online"),
             News::Online(false) => of("is", "are", " offline"),
-            News::CollectsFrom(true, _) => of("collects from", "collect from", " again"),
-            News::CollectsFrom(false, _) => of("stops collecting from", "stop collecting from", ""),
             News::Power(Power::Running, None) => of("starts", "start", ""),
             News::Power(Power::Running, Some(Power::Paused)) => {
                 of("is unfrozen", "are unfrozen", "")
@@ -155,10 +200,8 @@ impl News {
             News::Role(Role::Voter, _) => of("joins as a voter", "join as voters", ""),
             News::Role(Role::Volunteer, _) => of("is a spare", "are spares", ", without a vote"),
             News::Role(Role::Waiting, _) => of(
-                "has lost quorum: it cannot reach a majority of the voters. Its files stay \
-                 in place",
-                "have lost quorum: they cannot reach a majority of the voters. Their files stay \
-                 in place",
+                "cannot reach a majority of the voters, so it keeps its files as they are",
+                "cannot reach a majority of the voters, so they keep their files as they are",
                 "",
             ),
             News::Role(Role::Leaving, _) => of("leaves", "leave", " the cluster"),
@@ -171,14 +214,14 @@ impl News {
             News::Role(..) => of("is a client", "are clients", " of the cluster"),
             News::VotesAgain => of("is a voter", "are voters", " again"),
             News::HasQuorum => of("regains", "regain", " quorum"),
-            News::NoLeader => alone("The cluster has no leader and cannot accept writes".into()),
+            News::NoLeader => alone("The store has no leader and accepts no writes".into()),
             News::AsksForVotes => of("asks", "ask", " for votes"),
             News::VotesFor(candidate) => of("votes", "vote", &format!(" for {candidate}")),
             News::Founds => of("creates", "create", " the cluster and becomes its leader"),
             News::Leads(Some(pause @ NOTICEABLE..)) => {
                 let tenths = (pause + 50) / 100;
                 let seconds = format!("{}.{}\u{a0}s", tenths / 10, tenths % 10);
-                let after = format!(" the leader. The cluster had no leader for {seconds}");
+                let after = format!(" the leader, after {seconds} without one");
                 of("becomes", "become", &after)
             }
             News::Leads(_) => of("becomes", "become", " the leader"),
@@ -186,9 +229,15 @@ impl News {
             News::Stored(id, (step, steps)) => {
                 alone(format!("Deploy {id} begins step {step} of {steps}"))
             }
-            News::Applies(id, at) => {
-                Phrase { before: step(*at), ..of("applies", "apply", &format!(" deploy {id}")) }
-            }
+            News::Applies(id, (_, 1)) => Phrase {
+                before: format!("Deploy {id} is in the store, so "),
+                ..of("applies", "apply", " it")
+            },
+            News::Applies(id, (step, steps)) => Phrase {
+                before: format!("Step {step} of {steps}: "),
+                ..of("applies", "apply", &format!(" deploy {id}"))
+            },
+            News::AppliesAgain(id) => of("applies", "apply", &format!(" deploy {id} again")),
             News::RolledBack(id) => alone(format!("Deploy {id} is rolled back")),
             News::Returns(id) => of("returns", "return", &format!(" to deploy {id}")),
             News::NeverRan(id) => of("never ran", "never ran", &format!(" deploy {id}")),
@@ -201,11 +250,17 @@ impl News {
             News::Pauses(false) => of("resumes its repairs", "resume their repairs", ""),
             News::Fails(id, why) => on(format!("{id} fails on "), &format!(": {why}")),
             News::WorksAgain(id) => on(format!("{id} recovers on "), ""),
-            News::Exports(true, _) => of("exports", "export", ""),
-            News::Exports(false, _) => of("withdraws", "withdraw", ""),
+            News::Exports(true, _) => of("exports", "export", " to the store"),
+            News::Exports(false, _) => of("withdraws", "withdraw", " from the store"),
             News::Restores(..) => of("restores", "restore", ""),
-            News::Changes(Some(Cause::Export), _) => of("collects", "collect", ""),
-            News::Gathers(_) => of("rewrites", "rewrite", " from the current exports"),
+            News::Because(Reason::Expired) => of("has", "have", " expired"),
+            News::Because(Reason::Withdrawn) => of("has", "have", " left the store"),
+            News::Because(Reason::Stored) => of("is", "are", " in the store"),
+            News::Because(Reason::Changed) => of("has", "have", " changed"),
+            News::Because(Reason::Reconnected) => of("reads", "read", " the store again"),
+            News::Collects(_) => of("collects", "collect", ""),
+            News::Gathers(_) => of("rewrites", "rewrite", ""),
+            News::Updates(_) => of("updates", "update", ""),
             News::Changes(Some(Cause::Refresh), _) => of("refreshes", "refresh", ""),
             News::Changes(..) => of("applies", "apply", ""),
             News::Leaves(_) => {
@@ -224,10 +279,16 @@ fn list(names: &[&str], most: usize, noun: &str) -> String {
     }
 }
 
-/// Tells the news of one step. Equal news of several hosts share a sentence.
+/// Tells the news of one step. Equal news of several hosts share a sentence, and so do a cause and
+/// its effect.
 pub(super) fn sentence(news: &[(News, String)], world: &World) -> String {
     let all = BTreeSet::from_iter(news);
-    let is_main = |news: &&News| matches!(news, News::Applies(..) | News::Returns(_));
+    let is_main = |news: &&News| {
+        matches!(
+            news,
+            News::Applies(..) | News::AppliesAgain(_) | News::Returns(_) | News::NoQuorum
+        )
+    };
     let main = all.iter().map(|(news, _)| news).find(is_main);
     let mut phrases: Vec<(Phrase, Vec<&(News, String)>)> = Vec::new();
     for one in all.into_iter().filter(|(news, _)| !main.is_some_and(|it| news.is_part_of(it))) {
@@ -237,27 +298,56 @@ pub(super) fn sentence(news: &[(News, String)], world: &World) -> String {
             None => phrases.push((phrase, vec![one])),
         }
     }
-    let sentences = phrases.into_iter().map(|(phrase, same)| fill(phrase, &same, world));
-    sentences.collect::<Vec<_>>().join(" ")
+
+    let mut text = String::new();
+    let mut previous = None;
+    for (phrase, same) in phrases {
+        let clause = fill(phrase, &same, world);
+        let (news, _) = same[0];
+        match previous.replace(news).map(|before| news.link_to(before)) {
+            None => text = clause,
+            Some(None) => text = format!("{text}. {clause}"),
+            Some(Some(link)) => text = format!("{text}{link}{}", within_sentence(&clause)),
+        }
+    }
+    if previous.is_some() {
+        text.push('.');
+    }
+    text
 }
 
+/// Only our own first words lose their capital, because a host's name may have one.
+fn within_sentence(clause: &str) -> String {
+    match clause.split_once(' ') {
+        Some((first @ ("The" | "All"), rest)) => format!("{} {rest}", first.to_lowercase()),
+        _ => clause.to_owned(),
+    }
+}
+
+/// Makes a sentence without its full stop.
 fn fill(Phrase { before, verb, after }: Phrase, news: &[&(News, String)], world: &World) -> String {
-    let Some((one, many)) = verb else { return format!("{before}.") };
+    let Some((one, many)) = verb else { return before };
     let hosts = sorted(news.iter().map(|(_, host)| host));
+    let verb = if hosts.len() == 1 { one } else { many };
     let is_all = hosts.len() > 2 && hosts == sorted(world.hosts.keys());
-    let subject = match (is_all, before.is_empty()) {
-        (true, true) => "All hosts".to_owned(),
-        (true, false) => "all hosts".to_owned(),
-        (false, _) => list(&hosts, HOSTS_MAX, "host"),
-    };
+    let names = if is_all { "all hosts".to_owned() } else { list(&hosts, HOSTS_MAX, "host") };
     let objects = sorted(news.iter().filter_map(|(news, _)| news.object()));
-    let objects = match news {
-        [(News::Link { .. } | News::CollectsFrom(..), _), ..] => list(&objects, HOSTS_MAX, "host"),
-        // The detail of a command names only its program, which is usually a shell.
-        [(News::Restores(id, _), _)] if id.starts_with("exec[") => {
-            format!("{id} by running its command again")
+
+    let subject = match &news[0].0 {
+        News::Restores(..) => {
+            let drifted = list(&objects, RESOURCES_MAX, "resource");
+            let (has, them) = if objects.len() == 1 { ("has", "it") } else { ("have", "them") };
+            return format!("{drifted} {has} drifted, so {names} {verb} {them}");
         }
-        [(News::Restores(id, detail), _)] => format!("{id}: {detail}"),
+        News::Because(reason) if *reason != Reason::Reconnected => match hosts[..] {
+            [host] => format!("{host}'s export"),
+            _ => format!("The exports of {names}"),
+        },
+        _ if is_all && before.is_empty() => "All hosts".to_owned(),
+        _ => names,
+    };
+    let objects = match news {
+        [(News::Link { .. }, _), ..] => list(&objects, HOSTS_MAX, "host"),
         _ if objects.is_empty() || news.len() == hosts.len() * objects.len() => {
             list(&objects, RESOURCES_MAX, "resource")
         }
@@ -273,51 +363,57 @@ fn fill(Phrase { before, verb, after }: Phrase, news: &[&(News, String)], world:
             }
         }
     };
-    let words = [subject.as_str(), if hosts.len() == 1 { one } else { many }, &objects];
+    let words = [subject.as_str(), verb, &objects];
     let words = Vec::from_iter(words.into_iter().filter(|word| !word.is_empty()));
-    format!("{before}{}{}.", words.join(" "), after.trim_end_matches(['.', ':', ' ']))
+    format!("{before}{}{}", words.join(" "), after.trim_end_matches(['.', ':', ' ']))
 }
 
 /// The sentence of the first step.
 pub(super) fn opening(world: &World) -> String {
     let hosts = counted(world.hosts.len(), "host");
-    match &world.leader {
+    let mut text = match &world.leader {
         _ if world.hosts.is_empty() => "The cluster has no hosts yet.".to_owned(),
         _ if !world.has_store() => format!("Watching {}.", counted(world.hosts.len(), "node")),
         Some(leader) => format!("The cluster has {hosts}, and {leader} is the leader."),
         None if world.is_real() => format!("The cluster has {hosts}."),
         None => format!("The cluster has {hosts} but no leader."),
+    };
+
+    let is_down = |name: &&String| !world.is_running(name);
+    let is_cut_off =
+        |name: &&String| !is_down(name) && world.cut_count(name) > 0 && !world.reaches_store(name);
+    for (names, state) in [
+        (sorted(world.hosts.keys().filter(is_down)), "down"),
+        (sorted(world.hosts.keys().filter(is_cut_off)), "cut off"),
+    ] {
+        if !names.is_empty() {
+            let verb = if names.len() == 1 { "is" } else { "are" };
+            text += &format!(" {} {verb} {state}.", list(&names, HOSTS_MAX, "host"));
+        }
     }
+    text
 }
 
-/// Lists what travels in a step: from where, to where, and its label.
-pub(super) fn travels(news: &[(News, String)], world: &World) -> Vec<(String, String, String)> {
-    let mut ways: BTreeMap<(&str, &str), BTreeSet<String>> = BTreeMap::new();
+/// Lists what travels in a step.
+pub(super) fn travels(news: &[(News, String)]) -> Vec<Travel> {
+    let mut labels: BTreeMap<(Way, &String), BTreeSet<String>> = BTreeMap::new();
     for (news, host) in news {
-        let (from, to, label): (&str, Vec<&str>, String) = match news {
-            News::AsksForVotes => {
-                let hears =
-                    |it: &&String| *it != host && world.is_running(it) && !world.is_cut(host, it);
-                (host, sorted(world.voters().filter(hears)), "vote?".into())
-            }
-            News::VotesFor(candidate) => (host, vec![candidate], "yes".into()),
-            News::Applies(id, _) | News::Returns(id) => (STORE, vec![host], format!("deploy {id}")),
-            // An export travels between two hosts. The store is only its way.
-            News::Changes(Some(Cause::Export), id) => {
-                let resource = world.hosts.get(host).and_then(|it| it.status.resources.get(id));
-                let exporter = resource.and_then(|resource| resource.from.as_deref());
-                let Some(exporter) = exporter.filter(|exporter| exporter != host) else { continue };
-                (exporter, vec![host], id.clone())
+        let (way, label) = match news {
+            News::Applies(id, _) | News::Returns(id) => (Way::Deploy, format!("deploy {id}")),
+            News::Exports(true, id) => (Way::Export, id.clone()),
+            // The host makes its files itself, so only exports travel.
+            News::Collects(_) | News::Gathers(_) | News::Updates(_) => {
+                (Way::Collect, "exports".to_owned())
             }
             _ => continue,
         };
-        for to in to {
-            ways.entry((from, to)).or_default().insert(label.clone());
-        }
+        labels.entry((way, host)).or_default().insert(label);
     }
-    let way = |((from, to), labels): ((&str, &str), BTreeSet<String>)| {
+
+    let mut travels = Vec::new();
+    for ((way, host), labels) in labels {
         let label = list(&Vec::from_iter(labels.iter().map(String::as_str)), 1, "export");
-        (from.to_owned(), to.to_owned(), label)
-    };
-    ways.into_iter().map(way).collect()
+        travels.push(Travel { host: host.clone(), way, label });
+    }
+    travels
 }

@@ -4,14 +4,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::words::News;
-use crate::view::collected::Collected;
+use super::exports::Exporter;
+use super::words::{News, Reason};
+use crate::view::collected::{Collected, FileExcerpt};
 use crate::view::error_text::gist;
 use crate::view::observation::{
     Action, Banner, Cause, Event, Kind, Observation, Port, Power, RESOURCES_MAX, Resource, Role,
-    Settings, State, Status, What,
+    STATUS_LAG, Settings, State, Status, What,
 };
-use quorate_protocol::snapshot::Contact;
+use quorate_protocol::snapshot::{Contact, ExportReport};
 
 /// How many deploys the picture has.
 pub(super) const DEPLOYS_MAX: usize = 5;
@@ -19,9 +20,6 @@ pub(super) const DEPLOYS_MAX: usize = 5;
 const STEPS_MAX: u32 = 31;
 /// A cluster has no more voters.
 const VOTERS_MAX: usize = 7;
-/// An agent probes the members once a second. So its status can name the old leader for this many
-/// milliseconds after an election.
-const STATUS_LAG: u64 = 1_500;
 /// For this many milliseconds after a host has applied a deploy, a failed refresh counts as a
 /// failure of the deploy. It is the time that `quorate deploy` waits by default.
 const DEPLOY_WAIT: u64 = 60_000;
@@ -51,8 +49,18 @@ pub(super) struct World {
     nodes: BTreeMap<String, String>,
     /// The exporting host of each collected resource, from the statuses that are not applied yet.
     sources: BTreeMap<String, String>,
-    /// The files that some host gathers from several exports.
-    gathered: BTreeSet<String>,
+    /// Each file that some host makes from exports, by its ID.
+    files: BTreeMap<String, FileExcerpt>,
+    /// The last list of the exports in the store.
+    pub(super) exports: Vec<ExportReport>,
+    /// The exports at the end of the present burst, if it has a list of them.
+    pub(super) upcoming_exports: Vec<ExportReport>,
+    /// The hosts that each host collects from at the end of the present burst.
+    upcoming_sources: BTreeMap<String, BTreeSet<String>>,
+    /// The files of each host at the end of the present burst.
+    upcoming_files: BTreeMap<String, Collected>,
+    /// The time at which the leader has taken over.
+    pub(super) leader_since: u64,
     desired: Option<usize>,
     /// The time since which the cluster has had no leader.
     lost: Option<u64>,
@@ -68,10 +76,8 @@ pub(super) struct Host {
     pub(super) power: Power,
     /// The last status, and what events have changed since.
     pub(super) status: Status,
-    pub(super) exports: BTreeSet<String>,
+    pub(super) exporter: Exporter,
     pub(super) collected: Collected,
-    /// The hosts that it no longer collects from.
-    pub(super) former_sources: BTreeSet<String>,
     /// Whether the story has said that the host has no quorum.
     pub(super) lacks_quorum: bool,
     /// Whether its agent has ever sent a status.
@@ -130,11 +136,19 @@ impl World {
     /// Learns names from the statuses of a burst. The events before them need these names.
     pub(super) fn look_ahead(&mut self, burst: &[Observation]) {
         self.sources.clear();
+        self.upcoming_sources.clear();
+        self.upcoming_exports.clear();
+        self.upcoming_files.clear();
         for Observation { host, what, .. } in burst {
             if let What::Collected(collected) = what {
-                self.gathered.extend(collected.files.iter().map(|file| file.id.clone()));
+                self.files.extend(collected.files.iter().map(|it| (it.id.clone(), it.clone())));
+                self.upcoming_files.insert(host.clone(), collected.clone());
+            }
+            if let What::Exports(exports) = what {
+                self.upcoming_exports.clone_from(exports);
             }
             let What::Status(status) = what else { continue };
+            self.upcoming_sources.insert(host.clone(), status.collects_from.clone());
             self.nodes
                 .extend((!status.name.is_empty()).then(|| (status.name.clone(), host.clone())));
             for (id, (name, _)) in status.members.iter().filter(|(_, it)| !it.0.is_empty()) {
@@ -195,6 +209,20 @@ impl World {
         is_alive(host) && (all == 0 || reached.count() * 2 > all)
     }
 
+    /// Whether enough voters are left to have a leader.
+    pub(super) fn has_quorum(&self) -> bool {
+        match self.contact {
+            Some(contact) => contact == Contact::Live,
+            None => self.members.is_empty() || self.voters().any(|voter| self.has_majority(voter)),
+        }
+    }
+
+    /// Whether the network connects a host with a voter that has a majority.
+    pub(super) fn reaches_store(&self, host: &str) -> bool {
+        let serves = |voter: &String| !self.is_cut(host, voter) && self.has_majority(voter);
+        self.members.is_empty() || self.voters().any(serves)
+    }
+
     pub(super) fn is_at_rest(&self) -> bool {
         let is_busy = |(name, host): (&String, &Host)| {
             let Status { role, deploy, resources, .. } = &host.status;
@@ -209,12 +237,8 @@ impl World {
         !self.hosts.iter().filter(|(_, host)| host.is_alive()).any(is_busy)
     }
 
-    /// The members, and the hosts that are about to become members. These have their places on the
-    /// ring from the start.
-    pub(super) fn ring(&self) -> BTreeSet<&str> {
-        if !self.has_store() {
-            return sorted(self.hosts.keys()).into_iter().take(VOTERS_MAX).collect();
-        }
+    /// The members, and the hosts that are about to become members.
+    fn future_members(&self) -> BTreeSet<&str> {
         let wanted = self.desired.unwrap_or(self.settings.voters).min(VOTERS_MAX);
         let wanted = wanted.saturating_sub(usize::from(wanted.is_multiple_of(2)));
         let (members, others): (Vec<&str>, Vec<&str>) =
@@ -227,12 +251,13 @@ impl World {
     pub(super) fn apply(&mut self, seen: &Observation, is_outdated: bool) -> Vec<(News, String)> {
         let (host, t) = (seen.host.as_str(), seen.t);
         let own = |news: Option<News>| Vec::from_iter(news.map(|news| (news, host.to_owned())));
+        let had_quorum = self.has_quorum();
         let mut news = match &seen.what {
             What::Cluster(settings) => {
                 self.settings = settings.clone();
                 Vec::new()
             }
-            What::Store(snapshot) => return self.apply_snapshot(snapshot),
+            What::Store(snapshot) => return self.apply_snapshot(snapshot, t),
             What::Banner(banner) => {
                 self.banner = Some(banner.clone());
                 return Vec::new();
@@ -247,22 +272,13 @@ impl World {
                 }
                 return Vec::new();
             }
+            What::Exports(exports) => return self.replace_exports(exports.clone()),
             What::Power(power) => own(self.switch(host, *power)),
             What::Cuts(cuts) => self.cut(cuts),
             What::Status(status) if self.is_running(host) => {
-                let sources = self.host(host).status.collects_from.clone();
-                let mut news = own(self.update(host, status, is_outdated, t));
+                let news = own(self.update(host, status, is_outdated, t));
                 if !is_outdated {
                     self.review_inherited_failures(host);
-                }
-                let mut changes = self.host(host).compare_sources(&sources);
-                // A rule that gathers nothing yet names its own host as the source.
-                changes.retain(
-                    |it| !matches!(it, News::CollectsFrom(_, source) if *source == status.name),
-                );
-                // Without roles, the picture opens with the voters, and shows no such lines.
-                if status.has_place() {
-                    news.extend(changes.into_iter().map(|it| (it, host.to_owned())));
                 }
                 news
             }
@@ -270,8 +286,11 @@ impl World {
                 Some(Kind::Role) => own(self.take_role(host, event)),
                 Some(Kind::Election) => self.elect(host, event, t),
                 Some(Kind::Deploy) => self.deploy(host, event, t),
-                Some(Kind::Resource) => own(self.run(host, event, t)),
-                Some(Kind::Export) => own(self.export(host, event)),
+                Some(Kind::Resource) => match self.run(host, event, t) {
+                    Some(News::Changes(Some(Cause::Export), id)) => self.collect(host, id, t),
+                    other => own(other),
+                },
+                Some(Kind::Export) => own(self.write_export(host, event, t)),
                 Some(Kind::Pause) => own(Some(News::Pauses(event.action == Action::Paused))),
                 Some(Kind::Job) | None => Vec::new(),
             },
@@ -290,6 +309,10 @@ impl World {
         if let Some(claimant) = claimant.filter(|_| self.leader.is_none()) {
             news.extend(self.crown(claimant, t));
         }
+        if had_quorum && !self.has_quorum() {
+            news.extend(own(Some(News::NoQuorum)));
+        }
+        self.review_contacts(t);
         news
     }
 
@@ -412,8 +435,8 @@ impl World {
         }
         // Each voter waits for a moment during an election. That is no news.
         let is_left_out = self.leader.is_some() || !self.has_majority(name);
-        let (is_on_ring, is_leader) =
-            (self.ring().contains(name), self.leader.as_deref() == Some(name));
+        let will_vote = self.future_members().contains(name);
+        let is_leader = self.leader.as_deref() == Some(name);
         let host = self.host(name);
         let before = std::mem::replace(&mut host.status.role, role);
         let lacked_quorum = std::mem::take(&mut host.lacks_quorum);
@@ -432,7 +455,7 @@ impl World {
                 host.lacks_quorum = is_left_out;
                 is_left_out.then_some(News::Role(role, None))
             }
-            Role::Volunteer if is_on_ring => None,
+            Role::Volunteer if will_vote => None,
             Role::Blocked => Some(News::Role(role, reason)),
             Role::Starting | Role::Learner => None,
             _ => Some(News::Role(role, None)),
@@ -489,6 +512,7 @@ impl World {
         let is_founder = !self.has_past && self.leader.is_none() && self.voters().count() <= 1;
         let pause = self.lost.take().map(|lost| t.saturating_sub(lost));
         self.leader = Some(name.clone());
+        self.leader_since = t;
         Some((if is_founder { News::Founds } else { News::Leads(pause) }, name))
     }
 
@@ -544,7 +568,11 @@ impl World {
                     let is_again = deploy.hosts.contains_key(name);
                     let own_step = if event.step.is_some() { step.0 } else { deploy.step.0 };
                     deploy.hosts.entry(name.to_owned()).or_insert(own_step);
-                    return own(News::Applies(id, if is_again { (1, 1) } else { step }));
+                    return own(if is_again {
+                        News::AppliesAgain(id)
+                    } else {
+                        News::Applies(id, step)
+                    });
                 }
                 let is_last = step.0 == step.1;
                 let news = own(News::Stored(id, step)).into_iter();
@@ -615,7 +643,7 @@ impl World {
                 host.told.remove(&id).map(|_| News::WorksAgain(id))
             }
             Some(Action::WouldChange) => Some(News::Leaves(id)),
-            Some(Action::Changed) if event.is_drift() => Some(News::Restores(id, detail)),
+            Some(Action::Changed) if event.is_drift() => Some(News::Restores(id)),
             Some(Action::Changed)
                 if matches!(
                     event.known_cause(),
@@ -624,25 +652,33 @@ impl World {
             {
                 None
             }
-            Some(Action::Changed)
-                if event.known_cause() == Some(Cause::Export) && self.gathered.contains(&id) =>
-            {
-                Some(News::Gathers(id))
-            }
             Some(Action::Changed) => Some(News::Changes(event.known_cause(), id)),
             _ => None,
         }
     }
 
-    fn export(&mut self, name: &str, event: &Event) -> Option<News> {
-        let (exports, id) = (&mut self.host(name).exports, event.subject.clone());
-        let is_published = event.action == Action::Published;
-        if !is_published {
-            exports.remove(&id);
-        } else if exports.len() < RESOURCES_MAX {
-            exports.insert(id.clone());
+    /// Tells that exports have changed a resource of a host, and why.
+    fn collect(&mut self, name: &str, id: String, t: u64) -> Vec<(News, String)> {
+        // The new content belongs to this step, and not to the last one of the burst.
+        if let Some(collected) = self.upcoming_files.remove(name) {
+            self.host(name).collected = collected;
         }
-        Some(News::Exports(is_published, id))
+        let before = self.host(name).status.collects_from.clone();
+        let after = self.upcoming_sources.get(name).unwrap_or(&before).clone();
+        let mut news = self.reasons_to_collect(name, [&before, &after], t);
+
+        let is_loss = |(news, _): &(News, String)| {
+            matches!(news, News::Because(Reason::Expired | Reason::Withdrawn))
+        };
+        let file = self.files.get(&id);
+        let shown = file.map_or(id.as_str(), FileExcerpt::name).to_owned();
+        let effect = match file {
+            Some(file) if !file.is_single => News::Gathers(shown),
+            _ if news.iter().any(is_loss) => News::Updates(shown),
+            _ => News::Collects(shown),
+        };
+        news.push((effect, name.to_owned()));
+        news
     }
 }
 
@@ -655,21 +691,6 @@ impl Host {
     /// The IDs of the failed resources.
     pub(super) fn failed(&self) -> impl Iterator<Item = &String> {
         self.status.resources.iter().filter(|(_, it)| it.state == State::Failed).map(|(id, _)| id)
-    }
-
-    /// Notes which hosts it has stopped collecting from, and which of them are back.
-    pub(super) fn compare_sources(&mut self, before: &BTreeSet<String>) -> Vec<News> {
-        let mut news = Vec::new();
-        for source in before.difference(&self.status.collects_from) {
-            self.former_sources.insert(source.clone());
-            news.push(News::CollectsFrom(false, source.clone()));
-        }
-        for source in self.status.collects_from.difference(before) {
-            if self.former_sources.remove(source) {
-                news.push(News::CollectsFrom(true, source.clone()));
-            }
-        }
-        news
     }
 
     /// Sets a resource. If the picture is full, only a failure gets a place.

@@ -105,7 +105,8 @@ impl Cluster {
         mut work: impl FnMut(&mut Cluster, &str) -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
         let mut tried = Vec::from_iter(except.map(str::to_owned));
-        let mut failure = anyhow!("the cluster has no quorum; start or heal hosts in the picture");
+        let mut failure =
+            anyhow!("the cluster has no quorum; start or heal hosts in the dashboard");
         loop {
             let Some(seed) = self.connected().into_iter().find(|host| !tried.contains(host)) else {
                 return Err(failure);

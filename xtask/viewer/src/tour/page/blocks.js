@@ -1,5 +1,5 @@
 // A block of the book with its buttons, and the result of a job. Output only ever becomes text nodes.
-/* global html, update, systemAddress, createDraft */
+/* global html, update, localAddress, createDraft */
 /* exported createBlock */
 "use strict";
 
@@ -52,7 +52,7 @@ const askReader = (place, sentence, ...answers) => {
 const withLinks = (line) => {
   const [, label, address, port] = /^(open +)(http:\/\/127\.0\.0\.1:(\d+)\/)\n$/.exec(line) || [];
   if (!address) return [line];
-  return [label, html("a", { href: systemAddress(Number(port)), target: "_blank", rel: "noreferrer" }, address), "\n"];
+  return [label, html("a", { href: localAddress(Number(port)), target: "_blank", rel: "noreferrer" }, address), "\n"];
 };
 
 /**

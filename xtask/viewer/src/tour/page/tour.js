@@ -70,7 +70,7 @@ const chooseNode = ({ target }) => {
 const drawPicture = (isShown) => {
   if (!isShown) return element("picture").replaceChildren();
   if (element("picture").hasChildNodes()) return;
-  const frame = html("iframe", { src: `view/?beside&theme=${theme()}${location.hash}`, title: "Live picture" });
+  const frame = html("iframe", { src: `view/?beside&theme=${theme()}${location.hash}`, title: "Dashboard" });
   frame.addEventListener("load", () => {
     // The browser's own error page belongs to another origin.
     if (!(/** @type {HTMLIFrameElement} */ (frame).contentDocument)) {
@@ -136,6 +136,9 @@ const drawText = (text, linker, abilities) => {
     // The reader is about to see the real thing, and a recording would push the first button out of sight.
     if (recording && index < firstButton) {
       recording.remove();
+      // A recording with a folded answer has its question above it.
+      const { previousElementSibling: question, nextElementSibling: answer } = block.root;
+      if (question && answer instanceof HTMLDetailsElement) [question, answer].forEach((text) => text.remove());
     } else if (recording) {
       const root = html("div", { class: "player" });
       recording.children[0].replaceWith(root);

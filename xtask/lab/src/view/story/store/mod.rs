@@ -6,12 +6,18 @@
 #[cfg(test)]
 mod tests;
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use super::words::News;
 use super::world::{DEPLOYS_MAX, Deploy, Failure, Host, World};
+use crate::view::collected::FileExcerpt;
 use crate::view::observation::{
     Power, RESOURCES_MAX, Resource, Role, State, Status, plain, shown_waits, word,
 };
-use quorate_protocol::snapshot::{Contact, HostReport, Rollout, Snapshot};
+use crate::view::stored_exports;
+use quorate_protocol::snapshot::{
+    Contact, EXPORTS_MAX, ExportReport, HostReport, Rollout, Snapshot,
+};
 use quorate_protocol::status::Problem;
 
 /// Limits the work for a damaged record. No rollout has more steps than the cluster has hosts.
@@ -19,7 +25,7 @@ const STEPS_MAX: u32 = 10_000;
 
 impl World {
     /// Returns the news, each with its host.
-    pub(super) fn apply_snapshot(&mut self, snapshot: &Snapshot) -> Vec<(News, String)> {
+    pub(super) fn apply_snapshot(&mut self, snapshot: &Snapshot, t: u64) -> Vec<(News, String)> {
         let mut news = Vec::new();
         if self.contact.replace(snapshot.contact) != Some(snapshot.contact) {
             news.push((News::Contact(snapshot.contact), String::new()));
@@ -38,13 +44,67 @@ impl World {
         if leader != self.leader {
             news.extend(leader.clone().map(|leader| (News::Leads(None), leader)));
             self.leader = leader;
+            self.leader_since = t;
         }
+        let sources =
+            |(name, host): (&String, &Host)| (name.clone(), host.status.collects_from.clone());
+        let earlier_sources = BTreeMap::from_iter(self.hosts.iter().map(sources));
         news.extend(self.replace_hosts(snapshot));
         news.extend(self.replace_deploys(snapshot));
+        self.review_contacts(t);
+        news.extend(self.compare_sources(&earlier_sources, t));
+        news.extend(self.compare_exports(snapshot));
 
         if is_first && !self.hosts.is_empty() {
             return vec![(News::Opening(super::words::opening(self)), String::new())];
         }
+        news
+    }
+
+    /// Tells which hosts have gained or lost entries, and why.
+    fn compare_sources(
+        &mut self,
+        earlier: &BTreeMap<String, BTreeSet<String>>,
+        t: u64,
+    ) -> Vec<(News, String)> {
+        let mut news = Vec::new();
+        for (name, before) in earlier {
+            let Some(host) = self.hosts.get(name).filter(|host| host.is_alive()) else { continue };
+            if *before == host.status.collects_from {
+                continue;
+            }
+            let effect = match &host.collected.files[..] {
+                [file] => News::Gathers(file.name().to_owned()),
+                _ => News::Updates("the collected resources".to_owned()),
+            };
+            let after = host.status.collects_from.clone();
+            news.extend(self.reasons_to_collect(name, [before, &after], t));
+            news.push((effect, name.clone()));
+        }
+        news
+    }
+
+    /// Tells which exports are new, have changed, or are gone.
+    fn compare_exports(&mut self, snapshot: &Snapshot) -> Vec<(News, String)> {
+        let exports = Vec::from_iter(snapshot.exports.iter().map(stored_exports::as_shown));
+        let values = |list: &[ExportReport]| {
+            let entry = |it: &ExportReport| ((it.from.clone(), it.id.clone()), it.value.clone());
+            BTreeMap::from_iter(list.iter().map(entry))
+        };
+        let old = values(&self.exports);
+        let new = values(&exports);
+
+        let mut news = Vec::new();
+        // The end of a full list moves whenever an export before it comes or goes.
+        if old.len() < EXPORTS_MAX && new.len() < EXPORTS_MAX {
+            for key @ (from, id) in new.keys().chain(old.keys()) {
+                let is_online = self.hosts.get(from).is_some_and(Host::is_alive);
+                if is_online && old.get(key) != new.get(key) {
+                    news.push((News::Exports(new.contains_key(key), id.clone()), from.clone()));
+                }
+            }
+        }
+        news.extend(self.replace_exports(exports));
         news
     }
 
@@ -59,6 +119,7 @@ impl World {
             let was_online = old.as_ref().is_some_and(Host::is_alive);
             let mut host = old.unwrap_or_default();
             let before = std::mem::replace(&mut host.status, status(report));
+            host.collected.files = report.files.iter().map(FileExcerpt::of_report).collect();
             host.power = if report.online { Power::Running } else { Power::Stopped };
 
             // A host names its failed resources only while it has converged.
@@ -72,8 +133,7 @@ impl World {
                 own.push(News::Online(report.online));
             }
             if report.online {
-                own.extend(differences(&before, &host.status, report));
-                own.extend(host.compare_sources(&before.collects_from));
+                own.extend(differences(&before, &host.status, report, snapshot));
             } else {
                 host.status.keep_place(&before);
                 host.status.deploy = report.deploy.or(before.deploy);
@@ -141,10 +201,14 @@ fn status(report: &HostReport) -> Status {
     }
 }
 
-fn differences(old: &Status, new: &Status, report: &HostReport) -> Vec<News> {
+fn differences(old: &Status, new: &Status, report: &HostReport, snapshot: &Snapshot) -> Vec<News> {
+    let step_of = |id| {
+        let rollout = snapshot.deploys.iter().find(|rollout| rollout.id == id);
+        rollout.and_then(|rollout| rollout.step).unwrap_or((1, 1))
+    };
     let mut news = Vec::new();
     match new.deploy {
-        Some(id) if new.deploy > old.deploy => news.push(News::Applies(id, (1, 1))),
+        Some(id) if new.deploy > old.deploy => news.push(News::Applies(id, step_of(id))),
         Some(id) if new.deploy < old.deploy => news.push(News::Returns(id)),
         _ => {}
     }

@@ -17,7 +17,8 @@ impl Farm {
         let web = json!({"role": "client", "online": true, "roles": ["web"], "deploy": 1,
             "converged": true});
         let lb = json!({"role": "voter", "online": true, "roles": ["balancer"], "deploy": 1,
-            "converged": true, "collects_from": ["web1", "web2"]});
+            "converged": true, "collects_from": ["web1", "web2"],
+            "files": [{"id": "file[a]", "path": "/etc/list", "from": ["web1"], "hosts": 2}]});
         let snapshot = json!({"name": "shop", "contact": "live", "leader": "lb",
             "hosts": {"lb": lb, "web1": web, "web2": web}, "deploys": [{"id": 1}]});
         let mut farm = Farm { snapshot, story: Story::default(), picture: Picture::new() };
@@ -42,10 +43,13 @@ impl Farm {
 }
 
 #[test]
-fn failed_backend_loses_its_line_and_gets_it_back() {
+fn failed_backend_leaves_the_file_and_returns() {
     let mut farm = Farm::new();
     farm.set("web2", "failed", json!(["probe[a]"])).set("lb", "collects_from", json!(["web1"]));
-    assert_eq!(farm.tell(), "probe[a] fails on web2. lb stops collecting from web2.");
+    let effect = "web2's export has left the store, so lb rewrites list.";
+    assert_eq!(farm.tell(), format!("probe[a] fails on web2. {effect}"));
+    let file = json!({"id": "file[a]", "path": "/etc/list", "from": ["web1"], "others": 1});
+    assert_eq!(farm.picture["site/lb"]["files"], json!([file]));
     assert_eq!(farm.picture["site/lb"]["sources"], json!(["web1"]));
     assert_eq!(farm.picture["deploy/1"]["state"], "done");
 
@@ -54,7 +58,8 @@ fn failed_backend_loses_its_line_and_gets_it_back() {
     assert_eq!(farm.tell(), "");
 
     farm.set("web2", "problem", Value::Null).set("lb", "collects_from", json!(["web1", "web2"]));
-    assert_eq!(farm.tell(), "probe[a] recovers on web2. lb collects from web2 again.");
+    let effect = "web2's export is in the store, so lb rewrites list.";
+    assert_eq!(farm.tell(), format!("probe[a] recovers on web2. {effect}"));
     assert_eq!(farm.picture["resource/web2/probe[a]"], Value::Null);
 }
 
@@ -62,7 +67,7 @@ fn failed_backend_loses_its_line_and_gets_it_back() {
 fn outage_keeps_the_hosts_and_its_end_tells_the_changes() {
     let mut farm = Farm::new();
     let live = std::mem::replace(&mut farm.snapshot, json!({"contact": "no-quorum"}));
-    assert_eq!(farm.tell(), "The cluster has lost quorum and cannot accept writes.");
+    assert!(farm.tell().starts_with("The store has lost its quorum"));
     assert_eq!(farm.picture["cluster"]["contact"], "no-quorum");
     assert_eq!(farm.picture["cluster"]["name"], "shop");
     farm.snapshot = json!({"contact": "a word of a later version"});
@@ -80,7 +85,7 @@ fn rollout_runs_until_its_hosts_answer_and_keeps_its_error() {
     let mut farm = Farm::new();
     farm.snapshot["deploys"] = json!([{"id": 2, "step": [1, 2], "hosts": {"web1": 1}}]);
     let said = farm.set("web1", "deploy", json!(2)).tell();
-    assert_eq!(said, "Deploy 2 begins step 1 of 2. web1 applies deploy 2.");
+    assert_eq!(said, "Step 1 of 2: web1 applies deploy 2.");
 
     farm.snapshot["deploys"] = json!([{"id": 2, "step": [2, 2], "hosts": {"web2": 2}}]);
     farm.tell();
@@ -90,7 +95,7 @@ fn rollout_runs_until_its_hosts_answer_and_keeps_its_error() {
     farm.set("web2", "deploy", json!(2)).set("web2", "failed", json!(["svc[a]"])).tell();
     farm.snapshot["deploys"][0]["rolled_back"] = json!(true);
     let said = farm.set("web2", "deploy", json!(1)).set("web2", "failed", json!([])).tell();
-    assert_eq!(said, "Deploy 2 is rolled back. web2 returns to deploy 1.");
+    assert_eq!(said, "Deploy 2 is rolled back, so web2 returns to deploy 1.");
     assert_eq!(farm.picture["deploy/2"]["error"], "web2: svc[a] has failed");
 }
 
