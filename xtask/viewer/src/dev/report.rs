@@ -303,7 +303,7 @@ impl Report {
         } else if let Some(hosts) = hosts_in(State::Running) {
             (State::Running, format!("Deploy {id} runs on {hosts}"))
         } else {
-            let advice = "Start or heal hosts in the picture.";
+            let advice = "Start or heal hosts in the dashboard.";
             return Report::new(State::Failed, "The cluster has no quorum", advice);
         };
 

@@ -126,7 +126,7 @@ impl Screen {
             self.ui.line("", line);
         }
         if report.state == State::Failed && report.deploy.is_some() && !text.is_empty() {
-            self.ui.line("", "To retry, save the site again, or click Retry in the picture.");
+            self.ui.line("", "To retry, save the site again, or click Retry in the dashboard.");
         }
     }
 }

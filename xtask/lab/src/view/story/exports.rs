@@ -181,6 +181,14 @@ impl World {
             reasons
                 .extend(after.difference(&before).map(|source| (source.clone(), Reason::Stored)));
         }
+        // The status that shows a lost source can come in another burst than the change.
+        if reasons.is_empty() {
+            for (source, Host { exporter, .. }) in &self.hosts {
+                if exporter.has_expired && exporter.silent_since > Some(last_collection) {
+                    reasons.insert(source.clone(), Reason::Expired);
+                }
+            }
+        }
 
         let mut news = Vec::new();
         for (source, reason) in reasons {

@@ -311,6 +311,17 @@ fn expiry_is_told_before_its_effect() {
 }
 
 #[test]
+fn late_change_still_names_the_expiry() {
+    let steps = tell_of_page([
+        seen(100, "h2", "power", json!("killed")),
+        greetings(10_000, &["h3"]),
+        collector(15_000, "h1", &["h3"]),
+        event(16_000, "h1", "resource changed file[page] export"),
+    ]);
+    assert_eq!(steps.last().unwrap().say, "h2's export has expired, so h1 rewrites page.");
+}
+
+#[test]
 fn expiry_is_told_if_nobody_collects() {
     let killed = seen(100, "h2", "power", json!("killed"));
     let said = sentences([greetings(0, &["h2"]), killed, greetings(11_000, &[])]);

@@ -38,8 +38,8 @@ impl States {
         for node in nodes {
             let reason = match self.0.get(node) {
                 Some(State::Running) => continue,
-                Some(State::Paused) => "is frozen (click it in the picture, then Unfreeze)",
-                Some(State::Exited) => "is not running (click it in the picture, then Start)",
+                Some(State::Paused) => "is frozen (click it in the dashboard, then Unfreeze)",
+                Some(State::Exited) => "is not running (click it in the dashboard, then Start)",
                 _ => "is not running",
             };
             reasons.push(format!("{node} {reason}"));
