@@ -6,6 +6,7 @@ use std::collections::{HashMap, VecDeque};
 use std::ffi::{OsStr, OsString};
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
+use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -471,11 +472,10 @@ impl Log {
 /// Stops etcd processes that an earlier agent left running on `data_dir`. After an agent crashes,
 /// its etcd may take a moment to exit.
 pub(crate) async fn end_orphans(data_dir: &Path) {
-    let wanted = format!("--data-dir={}", data_dir.display());
     let mut signal = Signal::SIGTERM;
     let mut since = Instant::now();
     loop {
-        let orphans = holders(&wanted);
+        let orphans = holders(data_dir);
         if orphans.is_empty() {
             return;
         }
@@ -497,10 +497,20 @@ pub(crate) async fn end_orphans(data_dir: &Path) {
     }
 }
 
-/// Returns the IDs of all processes that have `wanted` as a command-line argument. Processes of
-/// other users are skipped.
-fn holders(wanted: &str) -> Vec<i32> {
-    use std::os::unix::fs::MetadataExt;
+/// Whether a process with this root directory finds another directory at `path` than the agent. A
+/// host also sees the processes of its containers, whose agents use the same paths.
+fn is_other_directory(root: &Path, path: &Path) -> bool {
+    let identity = |path: &Path| path.metadata().ok().map(|found| (found.dev(), found.ino()));
+    let theirs = path.strip_prefix("/").ok().and_then(|path| identity(&root.join(path)));
+    theirs.is_some() && theirs != identity(path)
+}
+
+/// Returns the IDs of all processes that were started on `data_dir`. Processes of other users are
+/// skipped.
+fn holders(data_dir: &Path) -> Vec<i32> {
+    let wanted = format!("--data-dir={}", data_dir.display());
+    // The data directory itself may not exist yet.
+    let state_dir = data_dir.parent().unwrap_or(data_dir);
     let own = nix::unistd::geteuid().as_raw();
     let Ok(processes) = std::fs::read_dir("/proc") else { return Vec::new() };
     let mut found = Vec::new();
@@ -510,7 +520,8 @@ fn holders(wanted: &str) -> Vec<i32> {
         };
         let ours = process.metadata().is_ok_and(|m| m.uid() == own);
         let arguments = std::fs::read(process.path().join("cmdline")).unwrap_or_default();
-        if ours && arguments.split(|b| *b == 0).any(|a| a == wanted.as_bytes()) {
+        let has_path = arguments.split(|b| *b == 0).any(|a| a == wanted.as_bytes());
+        if ours && has_path && !is_other_directory(&process.path().join("root"), state_dir) {
             found.push(pid);
         }
     }
@@ -522,6 +533,16 @@ mod tests {
     use super::*;
 
     const SLOW: &str = r#"{"level":"warn","msg":"apply request took too long"}"#;
+
+    #[test]
+    fn etcd_of_a_container_is_no_orphan() {
+        let [state_dir, container] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let inside = container.path().join(state_dir.path().strip_prefix("/").unwrap());
+        std::fs::create_dir_all(inside).unwrap();
+
+        assert!(is_other_directory(container.path(), state_dir.path()));
+        assert!(!is_other_directory(Path::new("/proc/self/root"), state_dir.path()));
+    }
 
     #[test]
     fn etcd_log_uses_two_files_of_limited_size() {
