@@ -6,7 +6,7 @@ use quorate_base::secrets;
 use quorate_protocol::snapshot::FileReport;
 use quorate_resources::graph::{Graph, Origin, Program, Vertex};
 use quorate_resources::kind::file::result_path;
-use quorate_resources::kind::{lets_all_read, private, str_field};
+use quorate_resources::kind::{lets_all_read, str_field};
 use quorate_resources::picture::Picture;
 
 /// A longer content is left out.
@@ -44,7 +44,12 @@ struct FileContent {
     content: Option<String>,
 }
 
-pub(super) fn with_contents(program: &Program, graph: &Graph) -> CollectedFiles {
+pub(super) fn with_contents(
+    program: &Program,
+    graph: &Graph,
+    may_hold_secret: impl Fn(&Vertex) -> bool,
+) -> CollectedFiles {
+    let content = |vertex| content(vertex, may_hold_secret(vertex));
     let gathered = gathered(program, graph);
     let collected = collected(graph, &gathered).take(COLLECTED_MAX).map(content).collect();
     CollectedFiles { gathered: gathered.into_iter().map(content).collect(), collected }
@@ -83,10 +88,8 @@ fn path(vertex: &Vertex) -> String {
     result_path(vertex.id.name(), &vertex.fields)
 }
 
-fn content(vertex: &Vertex) -> FileContent {
-    // A private value can be too short for `hide`.
-    let is_public = !private::is_marked(&vertex.fields)
-        && str_field(&vertex.fields, "mode").is_none_or(lets_all_read);
+fn content(vertex: &Vertex, may_hold_secret: bool) -> FileContent {
+    let is_public = !may_hold_secret && str_field(&vertex.fields, "mode").is_none_or(lets_all_read);
     let content = str_field(&vertex.fields, "content").filter(|content| {
         is_public && content.len() <= CONTENT_BYTES_MAX && secrets::hide(content) == *content
     });

@@ -14,6 +14,7 @@ use crate::agent::exchange;
 use crate::agent::exchange::convergence::Reports;
 use crate::agent::executor::disk_sync::DiskSync;
 use crate::agent::requests::socket::Request;
+use crate::agent::secret_files::{may_hold_secret, sealing_hosts};
 use crate::agent::settings::Input;
 use crate::protocol::socket::{Accepted, Topic};
 use crate::protocol::status::{
@@ -296,8 +297,13 @@ impl Agent {
             .collect();
         let state = |id: &ResourceId| states.get(id).map(|state| (*state).to_owned());
         let picture = picture::of(self.desired.program(), &self.executor.running.graph, state);
-        let files =
-            collected_files::with_contents(self.desired.program(), &self.executor.running.graph);
+        let holders = self.desired.source().secret_holders();
+        let sealing = sealing_hosts(&self.exchange.tasks.exports.borrow().exports);
+        let files = collected_files::with_contents(
+            self.desired.program(),
+            &self.executor.running.graph,
+            |vertex| may_hold_secret(vertex, holders, &sealing),
+        );
         serde_json::to_value(RunningPicture { picture, files })
             .unwrap_or_else(|why| json!({"error": why.to_string()}))
     }
