@@ -205,7 +205,9 @@ fn engine_nothing_is_written_when_nothing_is_to_do() {
     demo.expect(0, &up);
     let second = lines(&demo.proxy().taken());
     assert!(!second.is_empty());
-    assert!(second.iter().all(|line| line.starts_with("GET ")), "{second:#?}");
+    // `up` asks each agent once whether it has a quorum.
+    let posts = Vec::from_iter(second.iter().filter(|line| !line.starts_with("GET ")));
+    assert!(posts.len() == 4 && posts.iter().all(|line| line.contains("/exec")), "{second:#?}");
 }
 
 #[test]
