@@ -67,7 +67,11 @@ impl Aside {
         }
         for path in paths {
             let id = self.files.aside.add(self.listener.clone());
-            if let Err(error) = self.files.add(id, path.as_path().into(), Scope::Entry).await {
+            let added = self.files.add(id, path.as_path().into(), Scope::Entry).await;
+            // The watcher ends with the agent. The event loop reports any other end.
+            if let Err(error) = added
+                && !self.files.has_ended()
+            {
                 tracing::warn!(error = error.message, "cannot watch {}", path.display());
             }
             self.watches.push((id, path));

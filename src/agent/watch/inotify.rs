@@ -123,6 +123,11 @@ impl FileWatcherHandle {
         vec![Some(ended); count]
     }
 
+    /// Whether the [`FileWatcher`] task has ended.
+    pub(super) fn has_ended(&self) -> bool {
+        self.commands.is_closed()
+    }
+
     /// A handle for tests. It watches nothing, and calls `answer` to get the result for each path.
     #[cfg(test)]
     pub fn answering(answer: impl Fn(&str) -> Option<WatchError> + Send + 'static) -> Self {
