@@ -65,7 +65,8 @@ fn assert_serves_a_page(mut command: Command) {
 
 /// Runs the README's commands for `cluster`. Returns the link to the page.
 fn follow_readme(demo: &Named) -> String {
-    let (mut link, mut verbs) = (String::new(), Vec::new());
+    let mut link = String::new();
+    let mut verbs = Vec::new();
     for line in commands() {
         let Some(rest) = line.strip_prefix("cargo xtask cluster ") else { continue };
         let words = shlex::split(rest).unwrap();
@@ -216,6 +217,13 @@ fn cluster_grows_and_its_commands_name_the_faults() {
     await_page(link, &["h1", "h2", "h3"], "Hello");
     assert!(demo.expect(0, &["exec", "h1", "--", "quorate cluster status"]).contains("3 of 3 up"));
     assert!(demo.expect(0, &["up", "--nodes", "3"]).contains("unchanged"));
+
+    // A server that listened on all addresses would answer here too.
+    let port = link.trim_end_matches('/').rsplit(':').next().unwrap();
+    assert!(fetch(&format!("http://127.0.0.1:{port}/")).is_err(), "{link}");
+
+    demo.expect(0, &["exec", "h1", "--", "quorate cluster size 1"]);
+    assert!(demo.expect(0, &["up", "--nodes", "3", "--json"]).contains(r#""changed":true"#));
 
     demo.expect(0, &["stop", "h3"]);
     assert!(demo.expect(1, &["status"]).contains(" start h3\n"));

@@ -457,15 +457,15 @@ async fn bring_up(
     };
     if steps.is_empty() {
         let view = await_quorum(engine, &wanted, &manner, (stop, ui)).await?;
-        if nodes::resize::grow_voters(engine, &view, asked_voters, (wait, ui)).await? {
-            return Ok(false);
+        let has_grown = nodes::resize::grow_voters(engine, &view, asked_voters, (wait, ui)).await?;
+        if !has_grown {
+            let nodes = counted(wanted.nodes.into(), "node");
+            ui.line("unchanged", &format!(" {nodes} with the same image and options"));
         }
-        let nodes = counted(wanted.nodes.into(), "node");
-        ui.line("unchanged", &format!(" {nodes} with the same image and options"));
         if global.json {
             println!(
                 "{}",
-                serde_json::json!({"schema": 1, "cluster": wanted.cluster, "changed": false})
+                serde_json::json!({"schema": 1, "cluster": wanted.cluster, "changed": has_grown})
             );
         }
         nodes::example::put(engine, &global.name, up.described.as_ref(), ui).await?;
@@ -484,11 +484,9 @@ async fn bring_up(
     }
     let mut made = nodes::up::up(engine, &wanted, &manner, stop, ui).await?;
     if asked_voters > wanted.voters {
-        let view =
-            status::look::view(engine, &global.name, &find::cluster(engine, &global.name).await?)
-                .await;
-        nodes::resize::grow_voters(engine, &view, asked_voters, (wait, ui)).await?;
         let ours = find::cluster(engine, &global.name).await?;
+        let view = status::look::view(engine, &global.name, &ours).await;
+        nodes::resize::grow_voters(engine, &view, asked_voters, (wait, ui)).await?;
         made.view = Some(status::look::view(engine, &global.name, &ours).await);
     }
     nodes::example::put(engine, &global.name, up.described.as_ref(), ui).await?;
