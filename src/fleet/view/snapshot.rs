@@ -148,7 +148,7 @@ impl<'a> Cluster<'a> {
 
         let settings = self.mirror.settings(name);
         // A host that collects from more than `NAMES_MAX` hosts does not name them. The view then
-        // ignores the `where` of its rules, and may draw arrows for exports that it leaves out.
+        // ignores the `where` of its rules, and may name hosts whose exports it leaves out.
         let mut exporters = BTreeSet::new();
         for offer in &self.offers {
             if record.collects.contains(&offer.topic)

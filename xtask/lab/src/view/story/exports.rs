@@ -148,7 +148,8 @@ impl World {
     ) -> Vec<(News, String)> {
         let nodes =
             |names: &BTreeSet<String>| BTreeSet::from_iter(names.iter().map(|it| self.node(it)));
-        let (before, after) = (nodes(before), nodes(after));
+        let before = nodes(before);
+        let after = nodes(after);
         if self.is_catching_up(name, &after, t) {
             return vec![(News::Because(Reason::Reconnected), name.to_owned())];
         }

@@ -140,13 +140,12 @@ fn files(host: &Host) -> Vec<FileExcerpt> {
     let mut files = Vec::new();
     for (id, resource) in &host.status.resources {
         if let (Some(name), Some(from)) = (id.strip_circumfix("file[", "]"), &resource.from) {
-            let (id, path, from) = (id.clone(), name.to_owned(), vec![from.clone()]);
             files.push(FileExcerpt {
-                id,
-                path,
-                from,
+                id: id.clone(),
+                path: name.to_owned(),
+                from: vec![from.clone()],
                 others: resource.others,
-                ..Default::default()
+                ..FileExcerpt::default()
             });
         }
     }
