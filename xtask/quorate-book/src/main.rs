@@ -75,17 +75,18 @@ enum Verb {
     },
     /// Preview the book while you write, and run each block when you save it
     ///
-    /// The output of a new block is written into its chapter.
+    /// The nodes keep running, and each run continues from the block that you have changed. Press
+    /// Enter to run the page from its top, on new nodes. In a book with records, the output of a
+    /// new block is written into its chapter.
     Write {
-        /// Work on this Markdown file instead of a book. Its nodes keep running, and each time you
-        /// save, the run continues from the block that you edited
+        /// Work on this Markdown file instead of a book
         page: Option<PathBuf>,
         #[command(flatten)]
         serve: Serving,
     },
     /// Propose the comments that make an existing Markdown file testable
     Draft(draft::Args),
-    /// Rewrite chapters whose options stand in braces, and migrate their records
+    /// Rewrite pages of an earlier version in today's words, and migrate their records
     Convert(convert::Args),
     /// Run the chapters or Markdown files on new nodes, and compare their output with the text
     Check(Selection),
@@ -155,6 +156,10 @@ struct Serving {
 }
 
 fn main() -> ExitCode {
+    // For the event `delay`, a helper container gets a copy of this program under that name.
+    if std::env::args_os().next().is_some_and(|name| PathBuf::from(name).ends_with("netshim")) {
+        return netshim::main();
+    }
     paths::exit_code(run(Cli::parse()))
 }
 
@@ -219,7 +224,6 @@ fn write(project: &Project, Serving { build, addr }: &Serving) -> anyhow::Result
     }
     let server = Server::new(addr, &build.folder(project)?, Some(news.clone()))?;
     std::thread::spawn(|| server.run());
-    eprintln!("save a chapter to run its changed blocks; Ctrl-C ends");
     write::run(project, &show)
 }
 

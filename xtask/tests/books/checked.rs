@@ -17,7 +17,7 @@ $ printf 'tea\\t4\\n'
 tea     4
 ```
 
-<!-- quorate: skip reason='needs a <key>' -->
+<!-- quorate: skip 'needs a <key>' -->
 ```console
 $ shop upgrade
 upgraded
@@ -153,7 +153,7 @@ fn engine_manual_shows_the_check_in_mkdocs_and_hugo() {
         rest.split_once("```").unwrap().0
     };
     let project = Book::empty("p");
-    let picture = "<!-- quorate: picture caption=Nodes -->";
+    let picture = "<!-- quorate: picture 'Nodes' -->";
     let page = format!("---\ntitle: Shop\n---\n\n{PAGE}\n{picture}\n\n");
     project.write("docs/shop.md", &page);
     report(&project, "docs", 0);

@@ -98,7 +98,7 @@ fn engine_net_admin_needs_consent_and_cuts_stop_multicast() {
 #[test]
 #[ignore = "needs a container engine"]
 fn engine_root_has_usual_rights_and_files_arrive_unchanged() {
-    let body = "<!-- quorate: file=bytes to=/srv/bytes mode=750 owner=nobody hide -->\n\
+    let body = "<!-- quorate: file=bytes to=/srv/bytes mode=750 user=nobody hide -->\n\
         ```console\n$ stat -c '%a %U' /srv/bytes\n750 nobody\n\
         $ sha256sum </srv/bytes | cut -c -16\n\
         40aff2e9d2d8922e\n$ sudo -u nobody id -un\nnobody\n$ ping -c 1 db >/dev/null\n```\n\
@@ -177,4 +177,24 @@ fn engine_systemd_needs_consent_and_starts_services_after_a_power_cut() {
     assert!(!book.path("verified").exists());
     book.run("accept --yes --allow-systemd", 0);
     assert_has(&book.read(&book.file()), &["\nactive\n"]);
+}
+
+#[test]
+#[ignore = "needs a container engine"]
+fn engine_node_behaves_like_a_debian_server() {
+    check_page(include_str!("pages/server.md"), "", "", 0);
+}
+
+#[test]
+#[ignore = "needs a container engine"]
+fn engine_book_is_the_same_whichever_node_is_elected() {
+    let book = Book::new("elected", "", "");
+    book.write(&book.file(), include_str!("pages/elected.md"));
+    book.run("accept --yes", 0);
+    let (record, page) = (book.read("verified/elected.json"), book.page());
+    assert_has(&page, &["The leader loses power.", ">the follower", "all remaining nodes"]);
+
+    book.run("accept --yes --fresh --value '<winner>=c' --value '<loser>=a'", 0);
+    assert_eq!(book.read("verified/elected.json"), record);
+    assert_eq!(book.page(), page);
 }

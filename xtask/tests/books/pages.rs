@@ -14,7 +14,7 @@ fn project(text: &str) -> Book {
 /// Checks that exactly the lines with the word "wrong" get a warning. Returns the output.
 fn assert_warns_at_wrong_lines(project: &Book) -> String {
     let text = project.read("p.md");
-    project.write(".quorate-book.toml", "strict = false\n");
+    project.write(".quorate-book.toml", "lenient = true\n");
     let said = project.run("check --allow-systemd p.md", 0);
     let marked = (1..).zip(text.lines()).filter(|(_, line)| line.contains("wrong"));
     let expected = Vec::from_iter(marked.map(|(number, _)| format!("warning: p.md:{number}:")));
@@ -47,7 +47,7 @@ fn engine_page_runs_in_place_and_gets_only_real_output() {
     assert_has(&project.run("accept --yes p.md", 1), &["prompt="]);
     assert_eq!(project.read("p.md"), without_prompt);
 
-    project.write("p.md", text.replace(" vary='pid \\d+'", ""));
+    project.write("p.md", text.replace("\r\n> <!-- quorate: expect [\"total 5, [..]\"] -->", ""));
     project.run("accept --yes p.md", 0);
     assert_has(&project.read("p.md"), &["> <!-- quorate: expect [\"total 5, pid [..]\"] -->"]);
 }
@@ -70,7 +70,7 @@ fn engine_failure_in_a_page_has_its_line() {
 
 #[test]
 #[ignore = "needs a container engine"]
-fn engine_finding_is_only_a_warning_with_strict_off() {
+fn engine_finding_is_only_a_warning_on_a_lenient_page() {
     let project = project(include_str!("pages/findings.md"));
     assert_warns_at_wrong_lines(&project);
     assert_has(&project.run("check --strict p.md", 1), &["drift  p.md:7 ", "exit code 1"]);
@@ -244,14 +244,6 @@ mod long {
     }
 }
 
-#[test]
-#[ignore = "needs a container engine"]
-fn engine_wait_repeats_only_the_last_command() {
-    let block = "$ mkdir once; file=once/count\n$ echo >>$file; wc -l <$file\n3\n```\n";
-    let page = format!("<!-- quorate: -->\n<!-- quorate: run wait=60 -->\n```console\n{block}");
-    project(&page).run("check p.md", 0);
-}
-
 // tier: long
 #[test]
 #[ignore = "needs a container engine"]
@@ -260,7 +252,7 @@ fn engine_unit_that_fails_by_itself_is_a_finding() {
     let said = assert_warns_at_wrong_lines(&project);
     assert_has(&said, &["dies.service has failed on h1", "loops.service keeps crashing"]);
 
-    let page = "<!-- quorate: systemd = true, command_timeout = 60 -->\n```console\n\
+    let page = "<!-- quorate: systemd = true -->\n```console\n\
                 $ systemd-run -qu shop false\n$ systemctl show -P Restart shop\nalways\n```\n";
     project.write("p.md", page);
     assert_has(

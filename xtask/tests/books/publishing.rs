@@ -30,10 +30,10 @@ fn engine_new_book_passes_the_lines_of_its_workflow() {
     let page = book.read("../site/first.html");
     assert_has(
         &page,
-        &["Checked on ", "on 2 machines with Debian 13 and python3 3.", "power supply"],
+        &["Checked on ", "on 3 machines with Debian 13, etcd-server 3.", "loses power"],
     );
     assert_has(&page, &["quorate-book --book docs tour --chapter first", "✓</span>"]);
-    assert!(page.find("Checked on ") > page.find("power supply"), "the book opens with its text");
+    assert!(page.find("Checked on ") > page.find("loses power"), "the book opens with its text");
     assert!(!page.contains("cargo xtask") && !page.contains("href=\"/"), "{page}");
     assert_eq!(book.containers(), "");
 }

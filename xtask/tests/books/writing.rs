@@ -1,7 +1,7 @@
 //! Tests `write`, and that no container outlives an interrupted command.
 
 use std::os::unix::process::CommandExt as _;
-use std::process::Child;
+use std::process::{Child, Stdio};
 
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
@@ -14,7 +14,7 @@ struct Running(Child);
 impl Running {
     fn start(book: &Book, arguments: &str) -> Running {
         let mut command = book.shell(&format!("exec quorate-book {arguments}"));
-        Running(command.process_group(0).spawn().unwrap())
+        Running(command.stdin(Stdio::null()).process_group(0).spawn().unwrap())
     }
 }
 
@@ -46,7 +46,6 @@ fn engine_write_fills_new_blocks_and_keeps_text_that_changed_meanwhile() {
     book.write(&book.file(), text() + slow);
     wait_for("the slow block", || on_node(&book, "test -e /root/begun"));
     book.write(&book.file(), text().replace("# A\n", "# A\n\nNew words.\n\n"));
-    // After the edit, the block runs again on a new node.
     wait_for("the second output", || {
         on_node(&book, "touch /root/go");
         text().contains("\n43\n")
@@ -54,6 +53,45 @@ fn engine_write_fills_new_blocks_and_keeps_text_that_changed_meanwhile() {
     assert_has(&text(), &["New words.", "expr 40 + 3\n43\n```"]);
     drop(running);
     assert_eq!(book.containers(), "");
+}
+
+#[test]
+#[ignore = "needs a container engine"]
+fn engine_write_keeps_its_nodes_until_their_files_change() {
+    let header = "programs = ['../tool'], directory = '../shop'";
+    let text = |last: &str| {
+        format!("```sh\nmkdir once\n```\n```console\n$ tool; cat shop/tea\n{last}\n```\n")
+    };
+    let book = Book::new("living", header, &text("old\nblack"));
+    book.write("src/SUMMARY.md", "- [A](living.md)\n- [B](b.md)\n");
+    book.write("src/b.md", "# B\n{{#include ../notes/b.md}}\n");
+    book.write("notes/b.md", "first note");
+    book.write("tool", "echo old");
+    book.write("shop/tea", "green\n");
+    let running = Running::start(&book, "write --addr 127.0.0.1:0 --out ../site 2>../log");
+
+    let log = || std::fs::read_to_string(book.path("../log")).unwrap_or_default();
+    let mut runs = 0;
+    let mut next_run = || {
+        runs += 1;
+        wait_for("a verdict", || log().matches("ready for the next edit").count() >= runs);
+        log().split("ready for the next edit").nth(runs - 1).unwrap().to_owned()
+    };
+    assert_has(&next_run(), &["+ green", "fails"]);
+
+    book.set(header, &text("old\ngreen"));
+    let said = next_run();
+    assert!(said.contains("passes") && !said.contains("new cluster"), "{said}");
+
+    book.write("tool", "echo new");
+    assert_has(&next_run(), &["because ../tool has changed", "1/2  src/living.md:3", "+ new"]);
+    book.write("shop/tea", "white\n");
+    assert_has(&next_run(), &["because shop/tea has changed", "+ white"]);
+
+    book.write("notes/b.md", "second note");
+    let preview = || std::fs::read_to_string(book.path("../site/b.html")).unwrap_or_default();
+    wait_for("the included file", || preview().contains("second note"));
+    drop(running);
 }
 
 #[test]

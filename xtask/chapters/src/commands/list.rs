@@ -27,8 +27,11 @@ pub fn run(mut project: Project, json: bool) -> anyhow::Result<ExitCode> {
                     return println!("{line}");
                 }
                 let took = took.map_or_else(|| "-".to_owned(), |took| format!("{took:.1} s"));
-                let line =
-                    format!("{chapter:<20} {label:<32} {place:<10} {what:<11} {took:>7}  {at}");
+                let mut line =
+                    format!("{chapter:<20} {label:<32} {place:<10} {what:<11} {took:>7}");
+                if !label.contains(&at.to_string()) {
+                    line += &format!("  {at}");
+                }
                 let why = why.filter(|why| !why.is_empty()).map(|why| format!("  ({why})"));
                 println!("{}", printable(&format!("{line}  {command}{}", why.unwrap_or_default())));
             };
@@ -37,7 +40,6 @@ pub fn run(mut project: Project, json: bool) -> anyhow::Result<ExitCode> {
                 Action::NotRun(_) => "not run",
                 _ if block.hide => "hidden",
                 Action::Console(console) if console.eventually.is_some() => "eventually",
-                Action::Console(console) if console.wait.is_some() => "wait",
                 Action::Console(_) => "console",
                 Action::File(_) => "file",
                 Action::Event { .. } => "event",
@@ -54,7 +56,7 @@ pub fn run(mut project: Project, json: bool) -> anyhow::Result<ExitCode> {
             print(&block.at, &label, &place, what, &block.first_command(), why);
         }
         for Skipped { at, command, why } in &page.chapter.skipped {
-            print(at, &format!("at line {}", at.line), "", "not run", command, Some(why));
+            print(at, &at.to_string(), "", "not run", command, Some(why));
         }
     }
     Ok(ExitCode::SUCCESS)

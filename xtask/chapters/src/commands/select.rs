@@ -61,7 +61,7 @@ pub struct Options {
 #[derive(Clone, Debug, clap::Args)]
 pub struct Selection {
     /// Run these Markdown files, or all files in these directories, instead of a book
-    #[arg(value_name = "PATH", conflicts_with_all = ["chapter", "skip", "block", "from_block"])]
+    #[arg(value_name = "PATH", conflicts_with_all = ["chapter", "skip"])]
     pub paths: Vec<PathBuf>,
     /// The flags.
     #[command(flatten)]

@@ -75,7 +75,7 @@ pub fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
     };
     let cluster = Real::up(project, chapter).inspect(report::new_nodes)?;
     let mut left = Vec::new();
-    let observed = run::resume(chapter, &cluster, &run, &mut left);
+    let observed = run::resume(chapter, &cluster, &run, &mut left, None);
     lab::wait_if_ending();
     report::drifts(project, "", &run.policy.judge(chapter, &observed).drifts);
     for host in chapter.header.machines.iter().flat_map(|machines| machines.hosts.keys()) {

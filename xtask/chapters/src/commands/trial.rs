@@ -115,7 +115,8 @@ pub(super) fn run(
         keep_logs(project, chapter, &cluster, observed.logs.clone(), options);
     }
     let circumstances = is_check.then(|| {
-        programs.extend(software::added(chapter, &|command| ask(&cluster, command)));
+        let added = software::added(chapter, &|command| ask(&cluster, command));
+        let programs = software::joined(programs, added);
         let commit = git::commit(project);
         let file = chapter.source.at(0).file;
         Circumstances {

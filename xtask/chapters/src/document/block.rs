@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use super::marks::sessions;
-use super::{At, Clip, Header, Made, Match, Pattern, Picture, Rules, Source};
+use super::syntax::{self, Command};
+use super::{At, Clip, Header, Made, Match, Pattern, Picture, Rules, Source, node_values};
 
 /// A chapter, ready to run.
 #[derive(Clone, Debug)]
@@ -19,6 +20,8 @@ pub struct Chapter {
     /// The code that is neither in `blocks` nor evidently data.
     pub(crate) skipped: Vec<Skipped>,
     pub(crate) rules: Rules,
+    /// The files with its shared settings and its rules.
+    pub(crate) settings_files: Vec<String>,
     /// Whether its book keeps its output in `verified/`. This changes nothing about what runs.
     pub(crate) is_recorded: bool,
 }
@@ -115,6 +118,8 @@ pub struct Block {
     pub hide: bool,
     /// The nodes or the machine that the block runs on.
     pub place: Place,
+    /// Whether its mark names no node.
+    pub(crate) has_default_place: bool,
     /// The block's action.
     pub action: Action,
 }
@@ -143,21 +148,35 @@ impl Frame {
 pub enum Place {
     /// On the reader's machine. Only `cargo xtask ...` can run there.
     Host,
-    /// The block runs in the nodes with these names.
+    /// The block runs in these nodes. A captured value such as `${LEADER}` may stand for a name.
     Nodes(Vec<String>),
     /// The block runs in every node.
     All,
+    /// In every node that is on. Only the run knows which, because a captured value is off.
+    Running,
+    /// In the first node that is neither off nor cut off, after a fault of a captured value.
+    Survivor,
     /// The block is only displayed and never runs.
     Nowhere,
 }
 
 impl Place {
-    /// Its nodes, in a cluster that has `all`.
+    /// Its nodes, in a cluster that has `all`. A run first replaces what depends on captured values.
     pub(crate) fn nodes(&self, all: &[String]) -> Vec<String> {
         match self {
-            Place::All => all.to_vec(),
+            Place::All | Place::Running => all.to_vec(),
+            Place::Survivor => all.iter().take(1).cloned().collect(),
             Place::Nodes(nodes) => nodes.clone(),
             Place::Host | Place::Nowhere => Vec::new(),
+        }
+    }
+
+    /// Whether only a run can tell its nodes.
+    pub(crate) fn depends_on_run(&self) -> bool {
+        match self {
+            Place::Nodes(nodes) => nodes.iter().any(|node| node_values::is_value(node)),
+            Place::Running | Place::Survivor => true,
+            Place::Host | Place::All | Place::Nowhere => false,
         }
     }
 }
@@ -221,14 +240,10 @@ pub struct Console {
     /// Whether the block runs its commands to completion, starts a background command, or stops
     /// one.
     pub(crate) mode: Mode,
-    /// How long the block is repeated until its output matches.
+    /// How long the block repeats its commands that differ from the text.
     pub(crate) eventually: Option<Duration>,
-    /// Like `eventually`, for the last command alone. `eventually` then covers only the others.
-    pub(crate) wait: Option<Duration>,
     /// Whether an event comes before the block, so that a server may be out of reach.
     pub(crate) follows_event: bool,
-    /// Time between two attempts, if `eventually` is set.
-    pub every: Duration,
     /// Time limit for each command.
     pub(crate) timeout: Duration,
     /// How output is compared.
@@ -237,14 +252,14 @@ pub struct Console {
     pub stderr: Stderr,
     /// Width and height of the terminal. `None` if the commands run without a terminal.
     pub(crate) terminal: Option<(u16, u16)>,
-    /// Extracts a value from the output for use in later commands.
-    pub(crate) capture: Option<Capture>,
+    /// Extract values from the output, for later commands.
+    pub(crate) captures: Vec<Capture>,
+    /// What a reader types when the commands ask, in this order.
+    pub(crate) answers: Vec<String>,
     /// The lines that name a node, such as `web:`, if the block has several nodes.
     pub(crate) labels: Vec<String>,
     /// Whether the author wants no findings for this block.
     pub(crate) is_lenient: bool,
-    /// The HTTP errors that `curl` may get.
-    pub(crate) http: Vec<u16>,
     pub(crate) page: Box<InPage>,
 }
 
@@ -259,8 +274,10 @@ pub(crate) struct InPage {
     pub(crate) findings: Vec<Finding>,
     /// Matches the prompt of a dialogue, at the start of a line.
     pub(crate) prompt: Option<regex::Regex>,
-    /// The words `vary`.
+    /// The retired words `vary`.
     pub(crate) vary: Vec<regex::Regex>,
+    /// Whether the mark has the retired word `split`.
+    pub(crate) is_split: bool,
     /// Whether the mark says `match=exact`, so that even an empty output is compared.
     pub(crate) is_exact: bool,
     /// Whether prompts set the commands apart, so that output can stand between them.
@@ -307,20 +324,28 @@ pub(crate) struct Client {
 }
 
 impl Console {
-    /// The position of the step at which the last command starts. In a block that only types into a
-    /// client, that is its last statement.
-    pub(crate) fn last_command(&self) -> usize {
-        let is_command = |step: &Step| matches!(step.role, Role::Command | Role::Dialogue);
-        let last = self.steps.iter().rposition(is_command).unwrap_or(0);
-        if last == 0 && self.client().is_some_and(|client| client.is_implied) {
-            return sessions::last_statement(&self.steps).unwrap_or(0);
+    /// The positions of the steps from which `eventually` can repeat the block. A dialogue is
+    /// repeated as a whole. In a block that only types into a client, the last statement is apart.
+    pub(crate) fn repeat_starts(&self) -> Vec<usize> {
+        let mut starts = vec![0];
+        for (number, [before, step]) in (1..).zip(self.steps.array_windows()) {
+            // `echo $count` never changes unless `count=$(...)` runs again.
+            let is_read = |name: &str| step.command.contains(name);
+            let needs_before = before.command.contains("=$(")
+                && Command::of(&before.command).assigned().any(is_read);
+            if matches!(step.role, Role::Command | Role::Dialogue) && !needs_before {
+                starts.push(number);
+            }
         }
-        last
+        if starts == [0] && self.client().is_some_and(|client| client.is_implied) {
+            starts.extend(sessions::last_statement(&self.steps));
+        }
+        starts
     }
 
-    /// How long the block repeats its last command, if it does.
+    /// How long the block repeats its commands, if it does.
     pub(crate) fn waiting_time(&self) -> Option<Duration> {
-        self.wait.or(self.eventually).filter(|_| self.mode == Mode::Run)
+        self.eventually.filter(|_| self.mode == Mode::Run)
     }
 
     /// Whether a step must print some text. An empty output proves too little to count.
@@ -353,15 +378,17 @@ impl Console {
 pub struct Capture {
     /// The variable name: upper-case letters, digits and underscores.
     pub name: String,
-    /// Its only group gives the value.
+    /// Its only group gives the value. Without a group, the value is the node that prints a match.
     pub(crate) regex: regex::Regex,
+    /// Whether the page uses the value as a node.
+    pub(crate) is_node: bool,
 }
 
 impl Capture {
-    /// The value in the first line that matches.
-    pub fn of(&self, lines: &[String]) -> Option<String> {
-        let found = lines.iter().find_map(|line| self.regex.captures(line))?;
-        found.get(1).map(|value| value.as_str().to_owned())
+    /// The value in a line that this node has printed.
+    pub(crate) fn value_in<'t>(&self, line: &'t str, node: &'t str) -> Option<&'t str> {
+        let found = self.regex.captures(line)?;
+        if found.len() == 1 { Some(node) } else { Some(found.get(1)?.as_str()) }
     }
 }
 
@@ -529,23 +556,35 @@ impl Block {
         }
     }
 
+    /// The packages that its commands install with apt.
+    pub(crate) fn installed_packages(&self) -> Vec<String> {
+        let mut names = Vec::new();
+        for step in self.console().into_iter().flat_map(|console| &console.steps) {
+            for words in Command::of(&step.command).calls() {
+                names.extend(syntax::installed_packages(words).map(str::to_owned));
+            }
+        }
+        names
+    }
+
     /// Whether one of its commands must print some text.
     pub(crate) fn compares_output(&self) -> bool {
         self.console().is_some_and(|console| console.steps.iter().any(|it| console.compares(it)))
     }
 
-    /// The block's name in messages: its ID, or else its file path or line number.
+    /// The block's name in messages: its ID, or else its own page and line.
     pub fn label(&self) -> String {
         self.id.clone().unwrap_or_else(|| match &self.action {
-            Action::File(file) => file.path.clone(),
-            Action::Event { words, .. } => format!("{words} (line {})", self.at.line),
-            _ => format!("at line {}", self.at.line),
+            Action::File(file) if !file.is_inline => file.path.clone(),
+            Action::Event { words, .. } => format!("{words} ({})", self.at),
+            _ => self.at.to_string(),
         })
     }
 
     /// Its ID on a built page.
     pub(crate) fn anchor(&self) -> String {
-        self.key.clone().unwrap_or_else(|| self.label().replace(' ', "-"))
+        let name = self.key.as_ref().or(self.id.as_ref());
+        name.cloned().unwrap_or_else(|| format!("at-line-{}", self.at.line))
     }
 
     /// The first line of the block's first command, or what else the block does.
@@ -572,8 +611,12 @@ impl Block {
     pub(crate) fn place_name(&self) -> String {
         match &self.place {
             Place::Host => "host".to_owned(),
-            Place::Nodes(nodes) => nodes.join(", "),
+            Place::Nodes(nodes) => {
+                Vec::from_iter(nodes.iter().map(|node| node_values::in_sentence(node))).join(", ")
+            }
             Place::All => "all nodes".to_owned(),
+            Place::Running => "all remaining nodes".to_owned(),
+            Place::Survivor => "a remaining node".to_owned(),
             Place::Nowhere => String::new(),
         }
     }

@@ -1,9 +1,9 @@
 //! The blocks that ask for a picture, a table or a recording.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use super::{Block, Problem};
+use super::{Block, Problem, node_values};
 use lab::NodeState;
 use lab::engine::State;
 use lab::project::AGENT;
@@ -37,10 +37,11 @@ impl Picture {
 
     fn read(&mut self, line: &str, nodes: &[String]) -> Result<(), String> {
         let node = |name: &str| {
-            let found = nodes.iter().find(|node| *node == name.trim()).cloned();
-            found.ok_or_else(|| {
-                format!("no node `{}`: the chapter has {}", name.trim(), nodes.join(", "))
-            })
+            let name = name.trim().to_owned();
+            if !nodes.contains(&name) && !node_values::is_value(&name) {
+                return Err(format!("no node `{name}`: the chapter has {}", nodes.join(", ")));
+            }
+            Ok(name)
         };
         if let Some(command) = line.strip_prefix("$ ") {
             if self.command.replace(command.to_owned()).is_some() {
@@ -60,38 +61,64 @@ impl Picture {
         Ok(())
     }
 
-    /// Whether the command must be run for the role of this node.
-    pub(crate) fn asks(&self, node: &NodeState) -> bool {
-        node.state == State::Running && !self.roles.contains_key(&node.name)
+    /// The nodes and the captured values that its lines name.
+    pub(crate) fn named_nodes(&self) -> Vec<String> {
+        let ends = self.arrows.iter().flat_map(|(from, to)| [from, to]);
+        BTreeSet::from_iter(self.roles.keys().chain(ends).cloned()).into_iter().collect()
     }
 
-    /// Describes the picture as lines for the record. `answers` holds the first line that the
-    /// command has printed on each node.
-    pub(crate) fn describe(
-        &self,
-        nodes: &[NodeState],
-        answers: &BTreeMap<String, String>,
-    ) -> Vec<String> {
-        let node = |node: &NodeState| {
-            let state = match node.state {
+    /// The role that its lines give to a node.
+    pub(crate) fn role_of(&self, node: &PictureNode) -> Option<&String> {
+        self.roles.get(node.word.as_ref()?)
+    }
+
+    /// Describes the picture as lines for the record. They do not depend on which node a captured
+    /// value names.
+    pub(crate) fn describe(&self, nodes: &[PictureNode]) -> Vec<String> {
+        let mut lines = Vec::new();
+        let mut unsorted = Vec::new();
+        for node in nodes {
+            let state = match node.state.state {
                 State::Running => "running",
                 State::Paused => "paused",
                 _ => "off",
             };
-            let role = self.roles.get(&node.name).or(answers.get(&node.name));
-            let role = role.map_or("", |role| role.trim());
-            format!("node {} {state} {role}", node.name).trim_end().to_owned()
+            let role = self.role_of(node).unwrap_or(&node.answer).trim();
+            let name = node_values::in_picture(node.word.as_deref().unwrap_or("other"));
+            let line = format!("node {name} {state} {role}").trim_end().to_owned();
+            if node.word.as_ref() == Some(&node.state.name) {
+                lines.push(line);
+            } else {
+                unsorted.push((node.word.is_none(), line));
+            }
+        }
+        unsorted.sort();
+        lines.extend(unsorted.into_iter().map(|(_, line)| line));
+
+        let state_of = |word: &String| {
+            nodes.iter().find(|node| node.word.as_ref() == Some(word)).map(|node| &node.state)
         };
-        let reaches = |from: &String, to: &String| {
-            let state = nodes.iter().find(|node| node.name == *from);
-            state.is_some_and(|node| node.state == State::Running && !node.cut_from.contains(to))
+        let reaches = |from: &NodeState, to: &NodeState| {
+            from.state == State::Running && !from.cut_from.contains(&to.name)
         };
-        let arrow = |(from, to): &(String, String)| {
-            let word = if reaches(from, to) && reaches(to, from) { "arrow" } else { "cut" };
-            format!("{word} {from} {to}")
-        };
-        nodes.iter().map(node).chain(self.arrows.iter().map(arrow)).collect()
+        for (from, to) in &self.arrows {
+            let ends = state_of(from).zip(state_of(to));
+            let works = ends.is_some_and(|(one, other)| reaches(one, other) && reaches(other, one));
+            let kind = if works { "arrow" } else { "cut" };
+            let [from, to] = [from, to].map(|word| node_values::in_picture(word));
+            lines.push(format!("{kind} {from} {to}"));
+        }
+        lines
     }
+}
+
+/// A node at the time of a picture.
+pub(crate) struct PictureNode {
+    pub(crate) state: NodeState,
+    /// Its name, or the captured value that names it. `None` if it is another node in each run.
+    pub(crate) word: Option<String>,
+    /// The first line that the picture's command has printed on it.
+    pub(crate) answer: String,
 }
 
 /// A table or picture that the book builds from the output of a `quorate` command.

@@ -1,15 +1,15 @@
 //! Reads the header of a page: TOML in its first comment.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use super::values::Values;
-use super::{At, Problem};
-use lab::{Agent, Debian};
+use super::{At, Problem, retired};
+use lab::{Agent, Debian, EventKind};
 
 /// The keys of a header.
-pub(crate) const KEYS: [&str; 23] = [
+pub(crate) const KEYS: [&str; 21] = [
     "fences",
     "nodes",
     "packages",
@@ -22,11 +22,9 @@ pub(crate) const KEYS: [&str; 23] = [
     "directory",
     "hosts",
     "timeout",
-    "command_timeout",
-    "strict",
+    "lenient",
     "values",
     "after",
-    "title",
     "needs",
     "agent",
     "voters",
@@ -55,6 +53,8 @@ pub(crate) enum FenceKind {
 pub(crate) struct Machines {
     /// Names of Debian's packages.
     pub(crate) packages: Vec<String>,
+    /// Those of them that the page installs itself, so that only the nodes' repository has them.
+    pub(crate) offered: BTreeSet<String>,
     /// Paths of the project's own packages.
     pub(crate) package_files: Vec<String>,
     /// The image to use instead of Debian.
@@ -78,10 +78,8 @@ pub(crate) struct Machines {
 /// The valid values for `agent` in a chapter's header. Each value is paired with its meaning.
 const AGENTS: [(&str, Agents); 3] =
     [("auto", Agents::Running), ("empty", Agents::Empty), ("manual", Agents::Manual)];
-/// Time limit for a whole chapter, unless its header sets another one.
-const DEFAULT_TIMEOUT: Duration = Duration::from_secs(90);
 /// Time limit of a command, unless its block or the header sets another one.
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How the agents of a chapter are started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -143,6 +141,16 @@ impl Need {
         ("rate", Need::Rate),
     ];
 
+    /// The feature without which a machine cannot cause this event.
+    pub(super) fn of_event(kind: EventKind) -> Option<Need> {
+        match kind {
+            EventKind::Isolate | EventKind::Partition => Some(Need::Partition),
+            EventKind::Delay(_) => Some(Need::Delay),
+            EventKind::Loss(_) => Some(Need::Loss),
+            EventKind::Power(_) | EventKind::Heal => None,
+        }
+    }
+
     /// The feature's name in a chapter header.
     pub fn name(self) -> &'static str {
         Need::ALL.iter().find(|(_, need)| *need == self).map_or("", |(name, _)| name)
@@ -172,10 +180,8 @@ pub struct Header {
     pub(crate) making: Making,
     /// Features that the machine must have. On other machines, the chapter is not run.
     pub needs: Vec<Need>,
-    /// Time limit for the whole chapter.
-    pub(crate) timeout: Duration,
     /// Time limit for each command whose block sets none.
-    pub(crate) command_timeout: Duration,
+    pub(crate) timeout: Duration,
     /// Whether a finding fails the check. Otherwise it is a warning.
     pub(crate) is_strict: bool,
     /// What the placeholders in the text stand for.
@@ -195,6 +201,12 @@ impl Header {
         alias.or_else(|| self.names.iter().find(|name| name.eq_ignore_ascii_case(short)))
     }
 
+    /// Whether nodes for this header would be like those for the other one.
+    pub(crate) fn has_nodes_of(&self, other: &Header) -> bool {
+        let Header { fences, needs, timeout, is_strict, values, .. } = other.clone();
+        *other == Header { fences, needs, timeout, is_strict, values, ..self.clone() }
+    }
+
     /// Whether the nodes get the right `NET_ADMIN`.
     pub(crate) fn has_net_admin(&self) -> bool {
         self.machines.as_ref().is_some_and(|machines| machines.net_admin)
@@ -206,8 +218,14 @@ impl Header {
     }
 }
 
-/// Reads the keys in the header of a page. Commas or line breaks part them.
+/// Reads the keys in the header of a page.
 pub(crate) fn keys_of_page(keys: &str, at: &At) -> Result<toml::Table, Vec<Problem>> {
+    let one = |why: &str| vec![Problem::new(at.clone(), format!("header: {why}"))];
+    as_toml(keys).parse::<toml::Table>().map_err(|error| one(error.message()))
+}
+
+/// Puts a line break in place of each comma between two keys.
+pub(super) fn as_toml(keys: &str) -> String {
     let (mut depth, mut quote) = (0, None);
     let parted = |c: char| {
         match (quote, c) {
@@ -221,9 +239,7 @@ pub(crate) fn keys_of_page(keys: &str, at: &At) -> Result<toml::Table, Vec<Probl
         }
         c
     };
-    let one = |why: &str| vec![Problem::new(at.clone(), format!("header: {why}"))];
-    let table = keys.chars().map(parted).collect::<String>().parse::<toml::Table>();
-    table.map_err(|error| one(error.message()))
+    keys.chars().map(parted).collect()
 }
 
 /// The header of a page that has none.
@@ -240,7 +256,6 @@ pub(crate) fn idle() -> Header {
         making: Making::Nothing,
         needs: Vec::new(),
         timeout: DEFAULT_TIMEOUT,
-        command_timeout: COMMAND_TIMEOUT,
         is_strict: true,
         values: Values::default(),
     }
@@ -279,7 +294,7 @@ pub(crate) fn of_table(table: &toml::Table, at: &At) -> Result<Header, Vec<Probl
     let mut machines = Machines::default();
     let mut problems = Vec::new();
     let mut voters = None;
-    for (key, value) in table {
+    for (key, value) in &retired::current_keys(table) {
         let wrong = match key.as_str() {
             "nodes" => names(value).map(|names| header.names = names),
             "voters" => count(value).map(|n| voters = Some(n)),
@@ -302,11 +317,9 @@ pub(crate) fn of_table(table: &toml::Table, at: &At) -> Result<Header, Vec<Probl
             "needs" => needs(value).map(|needs| header.needs = needs),
             "fences" => fences(value).map(|fences| header.fences = fences),
             "timeout" => duration(value).map(|timeout| header.timeout = timeout),
-            "command_timeout" => duration(value).map(|limit| header.command_timeout = limit),
-            "strict" => switch(value).map(|on| header.is_strict = on),
+            "lenient" => switch(value).map(|on| header.is_strict = !on),
             "values" => Values::parse(value).map(|values| header.values = values),
             "after" => Err("only the header of a page can have it".to_owned()),
-            "title" => Ok(()),
             other => {
                 problems.push(Problem::unknown(at.clone(), "header key", other, &KEYS));
                 Ok(())

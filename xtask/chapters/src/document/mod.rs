@@ -11,9 +11,11 @@ mod figures;
 pub mod header;
 pub mod marks;
 pub(crate) mod markup;
+pub(crate) mod node_values;
 pub(crate) mod pattern;
 pub mod problem;
 pub(crate) mod redact;
+pub(crate) mod retired;
 pub(crate) mod sequence;
 pub(crate) mod settings;
 pub mod source;
@@ -28,18 +30,16 @@ use std::time::Duration;
 use sha2::{Digest, Sha256};
 
 pub use self::block::{Action, Block, Chapter, Console, Mode, Place, Step};
-use self::block::{Capture, InPage, Saving, Stderr};
-pub(crate) use self::block::{Finding, Frame, Layout, Role, Shown};
+pub(crate) use self::block::{Capture, Finding, Frame, Layout, Role, Shown};
+use self::block::{InPage, Saving, Stderr};
 pub(crate) use self::edit::Edit;
+pub(crate) use self::figures::PictureNode;
 pub use self::figures::{Clip, Made, Picture};
 pub(crate) use self::header::{Header, Making, Need};
 pub(crate) use self::pattern::{Match, Op, Pattern};
 pub(crate) use self::problem::{At, Problem, printable};
 pub(crate) use self::redact::Rules;
 pub(crate) use self::source::Source;
-
-/// Time between two attempts of an `eventually` block.
-const EVERY: Duration = Duration::from_millis(200);
 
 /// The width and the height of the terminal for `tty` without a size.
 const TERMINAL: (u16, u16) = (80, 24);
@@ -82,7 +82,8 @@ impl Reader<'_> {
         let hide = self.flag("hide");
         let id = self.id();
         let mut place = self.place();
-        if place == Place::Nowhere {
+        let has_default_place = place == Place::Nowhere;
+        if has_default_place {
             place = self.default_place();
         }
         let caption = self.text("caption").unwrap_or_default();
@@ -159,6 +160,7 @@ impl Reader<'_> {
             digest: String::new(),
             hide,
             place,
+            has_default_place,
             action,
         })
     }
@@ -265,7 +267,7 @@ impl Reader<'_> {
             Err(why) => {
                 self.wrong(&format!(
                     "`event`: {why}; write it like `event kill web`, with kill, stop, \
-                     start, restart, pause, unpause, isolate, partition, heal or reset"
+                     start, restart, pause, partition, delay, loss, heal or reset"
                 ));
                 Action::NotRun(String::new())
             }
@@ -295,7 +297,7 @@ impl Reader<'_> {
         }
         let path = match path {
             Some(path) => source::beside(&self.at.file, &path),
-            None => format!("at line {}", self.open + 1),
+            None => self.source.at(self.open).to_string(),
         };
         let lines = self.text("lines").and_then(|text| {
             let found = range(&text);
@@ -319,7 +321,7 @@ impl Reader<'_> {
         if mode.as_ref().is_some_and(|mode| !is_mode(mode)) {
             self.wrong("`mode` must be three or four octal digits, like 755");
         }
-        let owner = to.as_ref().and_then(|_| self.text("owner"));
+        let owner = to.as_ref().and_then(|_| self.text("user"));
         Action::File(Shown { path, is_inline, to, lines, mode, owner, saving: self.saving() })
     }
 
@@ -359,9 +361,8 @@ impl Reader<'_> {
         };
         let exits = self.exits();
         let exit = exits.last().copied();
-        let eventually = self.duration("eventually");
-        let every = self.duration("every").unwrap_or(EVERY);
-        let timeout = self.duration("timeout").unwrap_or(self.header.command_timeout);
+        let timeout = self.duration("timeout").unwrap_or(self.header.timeout);
+        let eventually = self.eventually(timeout);
         let is_exact = self.words.get("match") == Some(&Some("exact".to_owned()));
         let how = self.how();
         let streams = [("join", Stderr::Join), ("split", Stderr::Split), ("drop", Stderr::Drop)];
@@ -369,17 +370,17 @@ impl Reader<'_> {
         if eventually.is_some() && exit == Some(None) {
             self.wrong("`eventually` with `exit=any` would match at once; remove one of them");
         }
-        let wait = self.duration("wait");
-        if wait.is_some() && (exit == Some(None) || mode != Mode::Run) {
-            self.wrong("`wait` cannot be combined with `exit=any`, `bg` or `stop`");
+        let captures = self.captures();
+        let answers = self.answers();
+        let mut terminal = self.terminal();
+        if !answers.is_empty() {
+            terminal.get_or_insert(TERMINAL);
         }
-        let capture = self.capture();
-        let terminal = self.terminal();
         if terminal.is_some() && mode != Mode::Run {
-            self.wrong("`tty` cannot be combined with `bg` or `stop`");
+            self.wrong("`tty` and `answers` cannot be combined with `bg` or `stop`");
         }
         if stderr != Stderr::Join && (terminal.is_some() || mode != Mode::Run) {
-            self.wrong("`stderr` cannot be combined with `bg`, `stop` or `tty`");
+            self.wrong("`stderr` cannot be combined with `bg`, `stop`, `tty` or `answers`");
         }
         let (mut steps, page) = self.in_page.take().unwrap_or_default();
         if exits.len() > 1 && exits.len() != steps.len() {
@@ -391,8 +392,8 @@ impl Reader<'_> {
         }
         let nodes = match place {
             Place::Nodes(nodes) => nodes.as_slice(),
-            Place::All => &self.header.names,
-            Place::Host | Place::Nowhere => &[],
+            Place::All | Place::Running => &self.header.names,
+            Place::Host | Place::Survivor | Place::Nowhere => &[],
         };
         let has_labels = nodes.len() > 1;
         let labels = nodes.iter().filter(|_| has_labels).map(|node| format!("{node}:")).collect();
@@ -400,30 +401,46 @@ impl Reader<'_> {
             steps,
             mode,
             eventually,
-            wait,
             follows_event: false,
-            every,
             timeout,
             how,
             stderr,
-            capture,
+            captures,
+            answers,
             terminal,
             labels,
             is_lenient: self.flag("lenient"),
-            http: self.http(),
             page: Box::new(InPage { is_exact, ..page }),
         })
     }
 
-    /// The word `http`: a list of status codes.
-    fn http(&mut self) -> Vec<u16> {
-        let Some(text) = self.text("http") else { return Vec::new() };
-        let status = |word: &str| word.parse().ok().filter(|code| (400..600).contains(code));
-        let codes: Option<Vec<u16>> = text.split(',').map(status).collect();
-        if codes.is_none() {
-            self.wrong("`http` needs status codes from 400 to 599, like http=401,404");
+    /// The word `eventually`. Without a time, the block waits as long as a command may take.
+    fn eventually(&mut self, timeout: Duration) -> Option<Duration> {
+        if self.words.get("eventually") == Some(&None) {
+            self.words.remove("eventually");
+            return Some(timeout);
         }
-        codes.unwrap_or_default()
+        self.duration("eventually")
+    }
+
+    /// The word `answers`: a list with commas. `\,` is a comma inside an answer.
+    fn answers(&mut self) -> Vec<String> {
+        let Some(list) = self.words.remove("answers") else { return Vec::new() };
+        let Some(list) = list else {
+            self.wrong("`answers` needs a list, like answers=secret,secret,Y");
+            return Vec::new();
+        };
+        let mut answers: Vec<String> = Vec::new();
+        for piece in list.split(',') {
+            match answers.last_mut().filter(|answer| answer.ends_with('\\')) {
+                Some(answer) => {
+                    answer.pop();
+                    answer.extend([",", piece]);
+                }
+                None => answers.push(piece.to_owned()),
+            }
+        }
+        answers
     }
 
     /// The word `match`.
@@ -448,21 +465,26 @@ impl Reader<'_> {
         size
     }
 
-    /// The word `capture`: a name, a colon, and a regular expression with one group.
-    fn capture(&mut self) -> Option<Capture> {
-        let text = self.text("capture")?;
-        let (name, regex) = text.split_once(':').unwrap_or((&text, ""));
+    /// The words `capture`.
+    fn captures(&mut self) -> Vec<Capture> {
+        let all = self.text("capture").unwrap_or_default();
+        all.split_terminator(attributes::REPEATED).filter_map(|text| self.capture(text)).collect()
+    }
+
+    /// Reads a name, a colon, and a regular expression.
+    fn capture(&mut self, text: &str) -> Option<Capture> {
+        let (name, regex) = text.split_once(':').unwrap_or((text, ""));
         let good = |c: char| c.is_ascii_uppercase() || c.is_ascii_digit() || c == '_';
-        if name.is_empty() || !name.chars().all(good) {
+        if name.is_empty() || regex.is_empty() || !name.chars().all(good) {
             self.wrong("`capture` must be NAME:REGEX; NAME may contain only A-Z, 0-9 and _");
             return None;
         }
         match regex::Regex::new(regex) {
-            Ok(regex) if regex.captures_len() == 2 => {
-                Some(Capture { name: name.to_owned(), regex })
+            Ok(regex) if regex.captures_len() <= 2 => {
+                Some(Capture { name: name.to_owned(), is_node: regex.captures_len() == 1, regex })
             }
             Ok(_) => {
-                self.wrong("`capture` needs exactly one group in its expression");
+                self.wrong("`capture` takes at most one group in its expression");
                 None
             }
             Err(error) => {

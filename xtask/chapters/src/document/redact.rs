@@ -66,8 +66,6 @@ impl Piece {
 pub(crate) struct Rules {
     rules: Arc<[Rule]>,
     placeholder: Arc<Regex>,
-    /// The `vary=` of a block. It applies first, and only once, so that `^` keeps its meaning.
-    vary: Vec<Rule>,
     /// The chapter and the block. A rule that is limited to another one is skipped.
     places: Vec<String>,
     /// A digest of the file.
@@ -121,7 +119,7 @@ impl Rules {
         let placeholder =
             Regex::new(&format!(r"\[({stems})[0-9]*\]")).map_err(|error| error.to_string())?;
         let (placeholder, sum) = (Arc::new(placeholder), sum(text.as_bytes()));
-        let rules = Rules { rules, placeholder, vary: Vec::new(), places: Vec::new(), sum };
+        let rules = Rules { rules, placeholder, places: Vec::new(), sum };
         known.insert(text.to_owned(), rules.clone());
         Ok(rules)
     }
@@ -131,19 +129,6 @@ impl Rules {
         let mut rules = self.clone();
         rules.places.push(place.to_owned());
         rules
-    }
-
-    /// Also masks the first group of this expression.
-    pub(crate) fn vary(&mut self, regex: Regex) {
-        self.vary.push(Rule {
-            name: "vary".to_owned(),
-            regex,
-            stem: "VARY".to_owned(),
-            numbered: false,
-            scope: None,
-            hide: false,
-            is_built_in: true,
-        });
     }
 
     /// A line of a page, as it is compared. Its values get no numbers, because a page does not show
@@ -236,9 +221,6 @@ impl Rules {
             done = found.end();
         }
         pieces.push(Piece::of(&line[done..], PieceKind::Text));
-        for vary in &self.vary {
-            pieces = pieces.into_iter().flat_map(|piece| vary.split(piece, memory)).collect();
-        }
         let applies = |rule: &&Rule| {
             rule.scope.as_ref().is_none_or(|it| self.places.iter().any(|own| own == it))
         };

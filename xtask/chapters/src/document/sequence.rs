@@ -1,15 +1,23 @@
-//! Follows the blocks of a chapter in their order, before anything runs: which nodes are off, and
-//! which background commands run.
+//! Follows the blocks of a chapter in their order, before anything runs: which nodes are off,
+//! which background commands run, and which captured values name a node.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Action, At, Block, Header, Making, Mode, Place, Problem};
+use super::node_values::{self, OTHERS};
+use super::{Action, At, Block, Console, Header, Making, Mode, Place, Problem};
 use lab::{Event, EventKind, Power};
 
 /// Checks that the blocks are consistent with the chapter's header and with each other. Completes
 /// their places: `node=all` leaves out the nodes that are off, and `stop` runs where `bg` did.
 pub(super) fn resolve(header: &Header, blocks: &mut [Block]) -> Vec<Problem> {
-    follow(header, blocks).problems
+    let Sequence { node_values, problems, .. } = follow(header, blocks);
+    for block in blocks {
+        let Action::Console(console) = &mut block.action else { continue };
+        for capture in &mut console.captures {
+            capture.is_node |= node_values.contains(&capture.name);
+        }
+    }
+    problems
 }
 
 /// Says why a node can run no command after these blocks, such as "`web` is off since a.md:9".
@@ -23,7 +31,10 @@ fn follow<'a>(header: &'a Header, blocks: &mut [Block]) -> Sequence<'a> {
     let mut sequence = Sequence {
         header,
         off: BTreeMap::new(),
+        has_cut_value: false,
         background: BTreeMap::new(),
+        captured: BTreeSet::new(),
+        node_values: BTreeSet::new(),
         problems: Vec::new(),
     };
     let mut has_had_event = false;
@@ -42,6 +53,12 @@ struct Sequence<'a> {
     header: &'a Header,
     /// The nodes that run no commands, each with the event that caused this.
     off: BTreeMap<String, (Power, At)>,
+    /// Whether a partition has cut off a node that a captured value names.
+    has_cut_value: bool,
+    /// The names of the values that are captured so far.
+    captured: BTreeSet<String>,
+    /// Those of them that the page uses as nodes.
+    node_values: BTreeSet<String>,
     /// The background commands, each with the block that started it and its nodes.
     background: BTreeMap<String, (At, Vec<String>)>,
     problems: Vec<Problem>,
@@ -69,8 +86,14 @@ impl Sequence<'_> {
             Action::File(shown) => shown.to.is_some(),
             _ => false,
         };
+        let is_value_off = self.off.keys().any(|node| node_values::is_value(node));
+        let may_be_hit = needs_running && (is_value_off || self.has_cut_value);
         match &block.place {
+            Place::Nodes(_) if block.has_default_place && may_be_hit => {
+                block.place = Place::Survivor
+            }
             Place::Nodes(nodes) => self.check_nodes(at, nodes, needs_running),
+            Place::All if needs_running && is_value_off => block.place = Place::Running,
             Place::All if needs_running && !self.off.is_empty() => {
                 let names = self.header.names.iter();
                 let running: Vec<_> =
@@ -82,19 +105,56 @@ impl Sequence<'_> {
             }
             // The toolkit's command may start any node.
             Place::Host => self.off.clear(),
-            Place::All | Place::Nowhere => {}
+            Place::All | Place::Running | Place::Survivor | Place::Nowhere => {}
         }
-        match &block.action {
+        match &mut block.action {
             Action::Event { event, .. } => self.event(at, event),
-            Action::Console(console) => self.background(at, &console.mode, &mut block.place),
+            Action::Picture(picture) => self.check_nodes(at, &picture.named_nodes(), false),
+            Action::Console(console) => {
+                self.background(at, &console.mode, &mut block.place);
+                self.capture(console);
+            }
             _ => {}
         }
+    }
+
+    /// Notes the values that a block captures, and lets each value be a label in its output.
+    fn capture(&mut self, console: &mut Console) {
+        for capture in &console.captures {
+            self.captured.insert(capture.name.clone());
+            // From here on, the name means another node. The one that it has meant stays off.
+            if let Some(state) = self.off.remove(&node_values::reference(&capture.name)) {
+                let former = node_values::reference(&format!("FORMER {}", capture.name));
+                self.off.insert(former, state);
+            }
+        }
+
+        if console.labels.is_empty() || self.captured.is_empty() {
+            return;
+        }
+        for name in &self.captured {
+            let label = format!("{}:", node_values::reference(name));
+            if console.steps.iter().any(|step| step.expected.contains(&label)) {
+                self.node_values.insert(name.clone());
+            }
+            if !console.labels.contains(&label) {
+                console.labels.push(label);
+            }
+        }
+        console.labels.push(format!("{OTHERS}:"));
     }
 
     fn check_nodes(&mut self, at: &At, nodes: &[String], needs_running: bool) {
         let Header { names, nodes: count, .. } = self.header;
         for node in nodes {
-            if !names.contains(node) {
+            let value = node_values::name_in(node);
+            self.node_values.extend(value.map(str::to_owned));
+            if let Some(name) = value.filter(|name| !self.captured.contains(*name)) {
+                let text = format!(
+                    "{node} has no value yet; give an earlier block `capture={name}:REGEX`"
+                );
+                self.wrong(at, text);
+            } else if value.is_none() && !names.contains(node) {
                 let known = match names.first().map(String::as_str) {
                     Some("h1") if names.last() == Some(&format!("h{count}")) => {
                         format!("h1 to h{count}")
@@ -103,24 +163,43 @@ impl Sequence<'_> {
                 };
                 self.wrong(at, format!("no node `{node}`: the chapter has {known}"));
             } else if let Some((cause, since)) = self.off.get(node).filter(|_| needs_running) {
-                let (state, remedy) =
-                    if *cause == Power::Pause { ("paused", "unpause") } else { ("off", "start") };
+                let state = if *cause == Power::Pause { "paused" } else { "off" };
                 let text = format!(
                     "`{node}` is {state} since {since}; use another node, or first add `event \
-                     {remedy} {node}`"
+                     start {node}`"
                 );
                 self.wrong(at, text);
             }
         }
     }
 
-    fn event(&mut self, at: &At, event: &Event) {
+    fn event(&mut self, at: &At, event: &mut Event) {
         self.check_nodes(at, &event.others, false);
-        let EventKind::Power(power) = event.kind else {
-            return self.check_nodes(at, &event.nodes, false);
+        if event.nodes != ["all"] {
+            self.check_nodes(at, &event.nodes, event.kind == EventKind::Power(Power::Pause));
+        }
+
+        let power = match event.kind {
+            EventKind::Power(power) => power,
+            EventKind::Partition | EventKind::Isolate => {
+                self.has_cut_value |= event.nodes.iter().any(|node| node_values::is_value(node));
+                return;
+            }
+            EventKind::Heal => {
+                self.has_cut_value &= !event.nodes.is_empty();
+                return;
+            }
+            EventKind::Delay(_) | EventKind::Loss(_) => return,
         };
-        self.check_nodes(at, &event.nodes, power == Power::Pause);
         let nodes = if event.nodes.is_empty() { &self.header.names } else { &event.nodes };
+
+        let is_paused = |node: &String| matches!(self.off.get(node), Some((Power::Pause, _)));
+        if power == Power::Start && nodes.iter().all(is_paused) {
+            event.kind = EventKind::Power(Power::Unpause);
+        }
+        if event.nodes.is_empty() {
+            self.off.clear();
+        }
         for node in nodes {
             if matches!(power, Power::Kill | Power::Stop | Power::Pause) {
                 self.off.insert(node.clone(), (power, at.clone()));

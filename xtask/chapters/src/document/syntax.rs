@@ -368,6 +368,14 @@ pub(crate) fn program(mut words: &[String]) -> (&str, &[String]) {
     ("", words)
 }
 
+/// The packages that a call installs with apt.
+pub(crate) fn installed_packages(words: &[String]) -> impl Iterator<Item = &str> {
+    let (name, arguments) = program(words);
+    let is_apt = ["apt", "apt-get", "aptitude"].contains(&name);
+    let names = arguments.iter().skip_while(move |word| !is_apt || *word != "install").skip(1);
+    names.map(String::as_str).filter(|name| lab::package_name(name).is_ok())
+}
+
 /// The variable of a word like `A=1`.
 fn name(word: &str) -> Option<&str> {
     let (name, _) = word.split_once('=')?;

@@ -97,7 +97,7 @@ impl Values {
         };
         let mut pairs = Vec::new();
         for (placeholder, value) in &self.0 {
-            if text.match_indices(placeholder).any(|(at, _)| is_whole(text, at, placeholder)) {
+            if has_word(text, placeholder) {
                 let value = value.on(node);
                 let value = value.ok_or_else(|| format!("{placeholder} has no value on {node}"))?;
                 pairs.push((placeholder.clone(), REFERENCE.replace_all(&value, resolved).into()));
@@ -113,6 +113,11 @@ fn is_whole(text: &str, at: usize, word: &str) -> bool {
     text[at..].starts_with(word)
         && !(word.starts_with(is_letter) && text[..at].ends_with(is_letter))
         && !(word.ends_with(is_letter) && text[at + word.len()..].starts_with(is_letter))
+}
+
+/// Whether `text` has this word, and not only as a part of a longer one.
+pub(crate) fn has_word(text: &str, word: &str) -> bool {
+    text.match_indices(word).any(|(at, _)| is_whole(text, at, word))
 }
 
 /// Replaces the first text of each pair with the second. The longest match wins, and a replacement

@@ -19,6 +19,17 @@ const NETWORK_REFUSALS: [&str; 3] = [
     "(you must be root)",
 ];
 
+/// What programs print when they ask for input, and have no terminal.
+const QUESTIONS: [&str; 7] = [
+    "assword:",
+    "assword for ",
+    "read password",
+    "pass phrase",
+    "terminal is required",
+    "not a terminal",
+    "Inappropriate ioctl",
+];
+
 /// How to expect the exit code in `got`. `is_last` says whether this is the last command of its
 /// block.
 fn how_to_expect(console: &Console, got: &StepRecord, is_last: bool) -> String {
@@ -80,6 +91,12 @@ pub(super) fn after_failure(
             "its package to `packages`, or its file to `programs`"
         };
         format!("{program} is not on this node; add {place}")
+    } else if let Some(package) = unknown_package(got) {
+        format!(
+            "the node's repository lacks `{package}`; correct the name, or add it to `packages`"
+        )
+    } else if console.answers.is_empty() && QUESTIONS.into_iter().any(has_printed) {
+        "if the command asks a question, add what a reader types, like answers=secret".to_owned()
     } else if !machines.internet && LOOKUP_FAILURES.into_iter().any(has_printed) {
         format!(
             "the nodes reach only each other, unless the header has `internet = true`; {expect}"
@@ -95,4 +112,14 @@ pub(super) fn after_failure(
     } else {
         expect
     }
+}
+
+/// The package that apt could not find.
+fn unknown_package(got: &StepRecord) -> Option<&str> {
+    got.lines.iter().find_map(|line| {
+        let without_candidate =
+            || line.split_once("Package '")?.1.split_once("' has no installation");
+        let located = line.split_once("Unable to locate package ").map(|(_, name)| name);
+        located.or_else(|| Some(without_candidate()?.0))
+    })
 }

@@ -24,7 +24,7 @@ const QUOTING: [&str; 10] =
 pub(super) fn finding(block: &Block, seen: &Seen) -> Option<Finding> {
     let console = block.console()?;
     // A block that waits is meant to outlast the effect of an event.
-    let may_be_cut_off = console.follows_event && console.eventually.or(console.wait).is_none();
+    let may_be_cut_off = console.follows_event && console.eventually.is_none();
     let errors = unexpected(block, seen);
     let (number, error) = errors.into_iter().find(|(_, it)| !(may_be_cut_off && is_outage(it)))?;
 

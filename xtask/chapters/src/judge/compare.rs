@@ -18,7 +18,10 @@ const SHOWN_OF_SERVER: usize = 5;
 
 /// Compares the output of a block with the chapter's text. Returns `None` if they match.
 pub(crate) fn run(chapter: &Chapter, block: &Block, seen: &Seen) -> Option<Drift> {
-    let place = block.place_name();
+    let mut place = block.place_name();
+    if let Some(nodes) = &seen.place {
+        place += &format!(" ({nodes} in this run)");
+    }
     let elapsed = seen.elapsed.as_secs_f64();
     let accept = match seen.trouble {
         Some(_) => "correct the block, and run it again".to_owned(),
@@ -52,16 +55,17 @@ pub(crate) fn run(chapter: &Chapter, block: &Block, seen: &Seen) -> Option<Drift
             let found =
                 drift(step.line, what, printed(chapter, step, &got.lines, SHOWN_AT_EACH_END));
             let is_last = console.steps.iter().rfind(|it| it.role != Role::Output) == Some(step);
-            let mut next = advice::after_failure(chapter, console, got, is_last);
-            if !is_last && console.eventually.is_some() && console.wait.is_none() {
-                next.push_str("; to repeat only the last command, write `wait` for `eventually`");
-            }
+            let next = advice::after_failure(chapter, console, got, is_last);
             return Some(Drift { next, ..found });
         }
         let (index, diff) = difference(chapter, console, step, &got.lines);
         let mut found = drift(index, what, diff);
         if let Some(why) = failures::in_output(block, seen) {
             found.next = why;
+        }
+        if console.waiting_time().is_some() && step.role == Role::Command && number > 0 {
+            found.next += "\n  `eventually` repeats only this command; if it needs an earlier one \
+                           again, join them with `&&`";
         }
         return Some(found);
     }

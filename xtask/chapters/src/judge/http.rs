@@ -9,8 +9,8 @@ use crate::document::syntax::Command;
 use crate::document::{Block, Console, Finding, Role, Step};
 use crate::record::{Answer, Sign, StepRecord};
 
-const ADVICE: &str = "correct the command; if this answer is right, show it, or add its status to \
-                      the block, like `http=404`";
+const ADVICE: &str =
+    "correct the command; if this answer is right, show it, or add the word `lenient`";
 
 /// An error that one step of a block got.
 #[derive(Clone)]
@@ -61,8 +61,7 @@ impl Error {
             tests.any(|words| self.is_named_in(&words.join(" ")))
                 || rests.any(|(_, rest)| self.has_status(rest))
         };
-        console.http.contains(&self.answer.status)
-            || step.exit.is_none()
+        step.exit.is_none()
             || ["|| true", "|| :"].iter().any(|end| step.command.trim_end().ends_with(end))
             || Command::of(&step.command).tests_pipeline_of("curl")
             || console.steps[self.step..].iter().any(tests_answer)

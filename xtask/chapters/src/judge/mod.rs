@@ -2,7 +2,7 @@
 //! in their [`Policy`].
 //!
 //! A wrong exit code or output always fails its block. A *finding* is another sign that the block
-//! does not work for a reader, and fails it too, unless the header has `strict = false`.
+//! does not work for a reader, and fails it too, unless the header has `lenient = true`.
 
 pub(crate) mod accept;
 mod advice;
@@ -17,6 +17,7 @@ mod mutation_tests;
 pub(crate) mod proof;
 #[cfg(test)]
 mod real_chapter_tests;
+pub(crate) mod repetition;
 pub(crate) mod servers;
 pub(crate) mod size;
 pub(crate) mod stale;
@@ -56,6 +57,13 @@ impl Drift {
     pub(crate) fn of_chapter(chapter: &Chapter, what: &str, next: String) -> Drift {
         let label = format!("chapter {}", chapter.name);
         Drift { at: chapter.source.at(0), label, what: what.to_owned(), diff: Vec::new(), next }
+    }
+
+    /// Whether this is a mismatch of that block.
+    pub(crate) fn is_of(&self, block: &Block) -> bool {
+        self.at == block.at
+            || self.label == format!("block {}", block.label())
+            || self.label == format!("file shown at {}", block.at)
     }
 
     /// The report for the terminal.

@@ -159,7 +159,7 @@ mod tests {
 
     #[test]
     fn package_that_only_the_header_installs_is_named() {
-        let skipped = "<!-- quorate: skip reason=a -->|```console";
+        let skipped = "<!-- quorate: skip 'a' -->|```console";
         for (text, expected) in [
             (format!("{skipped}|$ sudo apt install -y nginx|```"), Some("jq")),
             (format!("{skipped}|root@a:~# apt-get update|```"), Some("nginx jq")),
@@ -194,7 +194,7 @@ mod tests {
             (format!("{start}|```sh|shop list|```|<!-- quorate: expect [] -->"), &[3]),
             (format!("{start}|<!-- quorate: run node=all -->|```console|$ a|h1:|h2:|```"), &[3]),
             (format!("{start}|<!-- quorate: setup|shop list|-->|<!-- quorate: expect|a|-->"), &[]),
-            (format!("{start}|<!-- quorate: skip reason=a -->|{test}"), &[3]),
+            (format!("{start}|<!-- quorate: skip 'a' -->|{test}"), &[3]),
             (format!("{start}|<!-- quorate: event reset -->|{start}|{test}"), &[3]),
             ("<!-- quorate: run bg=a -->|```console|$ shopd|ready|```".to_owned(), &[4]),
             (format!("{test}|```sh|shopd &|```"), &[7]),

@@ -129,7 +129,7 @@ fn output_after_a_failure_is_not_accepted_or_advised() {
 fn accept_never_removes_a_line_that_a_block_waits_for() {
     for block in [
         "@run eventually=2s¶```sh¶$ ask¶one answers¶two answers¶```",
-        "@run wait=2s match=unordered¶```sh¶$ ask¶two answers¶one answers¶```",
+        "@run eventually=2s match=unordered¶```sh¶$ ask¶two answers¶one answers¶```",
         r#"@run eventually=2s¶```sh¶ask¶```¶@expect ["one answers", "two answers"]"#,
     ] {
         let chapter = short_page(block);
@@ -279,7 +279,7 @@ fn hidden_output_of_a_server_is_its_last_common_line() {
 fn hidden_output_that_proves_nothing_is_listed() {
     for (mark, command, [first, second], why) in [
         ("eventually=15s", "show", ["old", "old"], "write the line to wait for"),
-        ("wait=15s", "show", ["old", "old"], "write the line to wait for"),
+        ("eventually=16s", "show", ["old", "old"], "write the line to wait for"),
         ("", "sudo apt install curl", ["0 upgraded", "0 upgraded"], "apt"),
         ("", "show", ["812", "977"], "no line"),
         ("bg=a", "serve", ["", ""], "no line"),

@@ -116,7 +116,8 @@ pub(crate) fn may_fail(chapter: &Chapter, index: usize, node: &String, unit: &st
         if position == index && console.is_lenient {
             return true;
         }
-        if !block.place.nodes(&chapter.header.names).contains(node) {
+        if !block.place.depends_on_run() && !block.place.nodes(&chapter.header.names).contains(node)
+        {
             continue;
         }
         for step in &console.steps {

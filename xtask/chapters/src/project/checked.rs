@@ -33,7 +33,7 @@ pub(crate) struct Note {
 }
 
 /// Increase this version when you change how chapters are run or compared.
-const RUNNER: &str = concat!("9 ", env!("CARGO_PKG_VERSION"));
+const RUNNER: &str = concat!("10 ", env!("CARGO_PKG_VERSION"));
 
 /// A digest of what a result depends on besides the [`inputs`].
 pub(crate) fn key(project: &Project, chapter: &Chapter, image: &str, toolkit: &str) -> String {

@@ -16,6 +16,16 @@ const MEBIBYTES_MAX: u64 = 256;
 
 /// The files and directories that the nodes get. Their paths start at the home directory.
 pub(crate) fn entries(project: &Project, chapter: &Chapter) -> anyhow::Result<Vec<FileEntry>> {
+    let all = copied_files(project, chapter)?.into_iter().map(|(_, entry)| entry);
+    // The home directory is there already.
+    Ok(all.filter(|entry| !entry.path.is_empty()).collect())
+}
+
+/// The [`entries`] and the directory itself, each with its path on this machine.
+pub(crate) fn copied_files(
+    project: &Project,
+    chapter: &Chapter,
+) -> anyhow::Result<Vec<(PathBuf, FileEntry)>> {
     let machines = chapter.header.machines.as_ref();
     let Some(written) = machines.and_then(|machines| machines.directory.as_ref()) else {
         return Ok(Vec::new());
@@ -48,7 +58,7 @@ pub(crate) fn fingerprint(project: &Project, chapter: &Chapter) -> Option<String
 
 struct DirectoryCopy<'a> {
     project: &'a Project,
-    entries: Vec<FileEntry>,
+    entries: Vec<(PathBuf, FileEntry)>,
     bytes: u64,
     /// What git ignores. A reader's clone lacks these files, and they may be large or secret.
     ignored: BTreeSet<PathBuf>,
@@ -75,9 +85,8 @@ impl DirectoryCopy<'_> {
         }
         names.retain(|name| name != ".git" && !self.ignored.contains(&full.join(name)));
 
-        if !to.is_empty() {
-            self.entries.push(FileEntry { path: to.to_owned(), bytes: Vec::new(), mode: 0o755 });
-        }
+        let entry = FileEntry { path: to.to_owned(), bytes: Vec::new(), mode: 0o755 };
+        self.entries.push((full.clone(), entry));
         self.parents.push(full.clone());
         for name in names {
             let path = full.join(&name);
@@ -101,7 +110,8 @@ impl DirectoryCopy<'_> {
 
         // Like git, this keeps only whether a file is a program.
         let mode = if metadata.permissions().mode() & 0o100 == 0 { 0o644 } else { 0o755 };
-        self.entries.push(FileEntry { path: to, bytes: self.project.limit.read(path)?, mode });
+        let entry = FileEntry { path: to, bytes: self.project.limit.read(path)?, mode };
+        self.entries.push((path.to_owned(), entry));
         Ok(())
     }
 }

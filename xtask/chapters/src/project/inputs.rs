@@ -13,10 +13,15 @@ use crate::record::{self, FileRecord, Files};
 
 /// The blocks that show or copy a file, each with its path.
 pub(crate) fn file_blocks(chapter: &Chapter) -> impl Iterator<Item = (&Block, &String)> {
-    chapter.blocks.iter().filter_map(|block| match &block.action {
-        Action::File(shown) if !shown.is_inline => Some((block, &shown.path)),
+    chapter.blocks.iter().filter_map(|block| Some((block, shown_path(block)?)))
+}
+
+/// The file of the project that a block shows or copies.
+pub(crate) fn shown_path(block: &Block) -> Option<&String> {
+    match &block.action {
+        Action::File(shown) if !shown.is_inline => Some(&shown.path),
         _ => None,
-    })
+    }
 }
 
 /// The file that a header means by `path`.

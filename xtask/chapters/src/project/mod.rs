@@ -57,7 +57,7 @@ pub struct Project {
 /// The flags that go before the header of a chapter or a page.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct Overrides {
-    /// Fail at a finding even if the header has `strict = false`. A finding is a hidden problem,
+    /// Fail at a finding even if the header has `lenient = true`. A finding is a hidden problem,
     /// such as a command that fails before a pipe, or a server that has stopped
     #[arg(long, global = true)]
     strict: bool,

@@ -148,7 +148,7 @@ fn checked_block(chapter: &Chapter, block: &Block, reached: Reached) -> Option<C
     };
     let nodes = match &block.place {
         _ if result == BlockResult::NotRun => Vec::new(),
-        Place::Host => vec![block.place_name()],
+        place if *place == Place::Host || place.depends_on_run() => vec![block.place_name()],
         place => place.nodes(&chapter.header.names),
     };
 

@@ -45,13 +45,15 @@ pub(crate) struct Seen {
     pub(crate) unfinished: Vec<String>,
     /// The names of the redaction rules that matched the block's output.
     pub(crate) rules: BTreeSet<String>,
+    /// Its nodes in this run, if the text does not name them.
+    pub(crate) place: Option<String>,
     /// How long the block took.
     pub(crate) elapsed: Duration,
     /// The day on which it ran, like `2026-03-01`.
     pub(crate) date: Option<String>,
     /// The packages of the nodes at the end of the run. Only asked for if output is written.
     pub(crate) packages: Arc<[InstalledPackage]>,
-    /// Whether the block was repeated for all the time that `eventually` or `wait` allows.
+    /// Whether the block was repeated for all the time that `eventually` allows.
     pub(crate) has_waited_out: bool,
     /// Why a further run has not confirmed the output that this one would write.
     pub(crate) unconfirmed: Option<String>,

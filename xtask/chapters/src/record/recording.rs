@@ -12,7 +12,7 @@ const SIZE_MAX: usize = 128 * 1024;
 
 /// What the reader types for a block, one command in each line. `None` if the block causes nothing:
 /// a block that waits only looks at the cluster.
-fn commands(block: &Block) -> Option<String> {
+pub(crate) fn commands(block: &Block) -> Option<String> {
     let commands = match (&block.action, &block.place) {
         (Action::Console(console), _) if console.eventually.is_none() => {
             let firsts = console.steps.iter().filter_map(|step| step.command.lines().next());

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use crate::document::syntax::{self, Command};
 use crate::document::{Block, Chapter, Header, printable};
 use lab::project::{AGENT, VERSION};
 
@@ -27,7 +26,7 @@ impl NodeSoftware {
     }
 }
 
-/// What the nodes have from their start. Stored records name this, without versions.
+/// What the nodes have from their start, or in their repository. Stored records name this, without versions.
 pub(crate) fn of_image(header: &Header, ask: Ask<'_>) -> Vec<NodeSoftware> {
     let debian = NodeSoftware::new("Debian", Some("13".to_owned()));
     let Some(machines) = &header.machines else {
@@ -52,7 +51,8 @@ pub(crate) fn added(chapter: &Chapter, ask: Ask<'_>) -> Vec<NodeSoftware> {
     let mut all = Vec::new();
 
     let mut known = machines.packages.clone();
-    for name in chapter.blocks.iter().flat_map(installed_by) {
+    known.retain(|name| !machines.offered.contains(name));
+    for name in chapter.blocks.iter().flat_map(Block::installed_packages) {
         if !known.contains(&name) {
             all.extend(Some(NodeSoftware::package(&name, ask)).filter(|it| it.version.is_some()));
             known.push(name);
@@ -67,18 +67,15 @@ pub(crate) fn added(chapter: &Chapter, ask: Ask<'_>) -> Vec<NodeSoftware> {
     all
 }
 
-/// The packages that a block installs with apt.
-fn installed_by(block: &Block) -> Vec<String> {
-    let mut names = Vec::new();
-    for step in block.console().into_iter().flat_map(|console| &console.steps) {
-        for words in Command::of(&step.command).calls() {
-            if let ("apt" | "apt-get", arguments) = syntax::program(words) {
-                let rest = arguments.iter().skip_while(|word| *word != "install").skip(1);
-                names.extend(rest.filter(|name| lab::package_name(name).is_ok()).cloned());
-            }
+/// Joins [`of_image`] and [`added`], which has the versions of the packages that blocks install.
+pub(crate) fn joined(mut all: Vec<NodeSoftware>, added: Vec<NodeSoftware>) -> Vec<NodeSoftware> {
+    for new in added {
+        match all.iter_mut().find(|old| old.name == new.name && old.version.is_none()) {
+            Some(old) => *old = new,
+            None => all.push(new),
         }
     }
-    names
+    all
 }
 
 /// The first word of a line that looks like a version, without a leading `v`.

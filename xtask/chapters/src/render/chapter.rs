@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::{ansi, checked, escape, lines, picture, player, tables, timeline, topology};
-use crate::document::{Action, Block, Console, Mode, Picture, Place, Role, Shown};
+use crate::document::{Action, Block, Console, Mode, Picture, Place, Role, Shown, node_values};
 use crate::project::provenance::Stamp;
 use crate::record::check::CheckRecord;
 use crate::record::real::{self, VARIES};
@@ -135,7 +135,11 @@ pub(crate) fn sentence(event: &Event, is_reset: bool) -> String {
         return "The next steps start on new machines.".to_owned();
     }
     let list = |nodes: &[String], otherwise: &str| {
-        let names: Vec<String> = nodes.iter().map(|node| format!("`{node}`")).collect();
+        let name = |node: &String| match node_values::is_value(node) {
+            true => node_values::in_sentence(node),
+            false => format!("`{node}`"),
+        };
+        let names: Vec<String> = nodes.iter().map(name).collect();
         match names.split_last() {
             None => otherwise.to_owned(),
             Some((only, [])) => only.clone(),
@@ -151,15 +155,21 @@ pub(crate) fn sentence(event: &Event, is_reset: bool) -> String {
         EventKind::Power(Power::Unpause) => ("runs on", "run on"),
         EventKind::Isolate => ("is cut off from the network", "are cut off from the network"),
         EventKind::Heal => ("is connected again", "are connected again"),
+        EventKind::Delay(_) | EventKind::Loss(_) => ("has", "have"),
         EventKind::Partition if event.is_one_way() => ("cannot send to", "cannot send to"),
         EventKind::Partition => ("is cut off from", "are cut off from"),
     };
     let verb = if event.nodes.len() == 1 { one } else { several };
-    let others = match event.kind {
-        EventKind::Partition => format!(" {}", list(&event.others, "the other machines")),
+    let others = list(&event.others, "the other machines");
+    let rest = match event.kind {
+        EventKind::Partition => format!(" {others}"),
+        EventKind::Delay(milliseconds) => format!(" a delay of {milliseconds} ms to {others}"),
+        EventKind::Loss(percent) => format!(" {percent}% packet loss from {others}"),
         _ => String::new(),
     };
-    format!("{} {verb}{others}.", list(&event.nodes, "All machines"))
+    let mut sentence = format!("{} {verb}{rest}.", list(&event.nodes, "All machines"));
+    sentence[..1].make_ascii_uppercase();
+    sentence
 }
 
 /// Names where a block runs.

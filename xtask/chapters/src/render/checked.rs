@@ -224,7 +224,7 @@ mod tests {
 
     #[test]
     fn page_shows_only_a_picture_that_a_check_has_drawn() {
-        let (page, mut record) = checked("<!-- quorate: picture caption=Both|web -> db|-->");
+        let (page, mut record) = checked("<!-- quorate: picture 'Both'|web -> db|-->");
         record.pictures.insert(1, vec!["node web running".into(), "node db off".into()]);
         let text = page.source.text();
         assert!(built(&page, Some(record), &text).contains("node off\" data-node=\"db\""));
@@ -240,7 +240,7 @@ mod tests {
             ("```sh|a|```|<!-- quorate: expect [] -->", "web · only ran"),
             ("```console|$ a|...|```", "web · only ran"),
             ("```sh|a|```|<!-- quorate: expect|b|-->", "web · output compared with a hidden copy"),
-            ("<!-- quorate: skip reason=slow -->|```console|$ a|b|```", "not run: slow"),
+            ("<!-- quorate: skip 'slow' -->|```console|$ a|b|```", "not run: slow"),
             ("<!-- quorate: file to=/a node=db -->|```|a|```", "db · saved"),
             ("```sql|select 1;|```", "not run"),
             ("```console|# apt update|$ a|```", "web · only ran · `apt update` not run"),

@@ -119,10 +119,8 @@ pub(crate) fn svg(lines: &[String], caption: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use super::*;
-    use crate::document::Picture;
+    use crate::document::{Picture, PictureNode};
     use lab::NodeState;
     use lab::engine::State;
 
@@ -150,8 +148,12 @@ mod tests {
             node("c", State::Running, &["b"]),
             node("d", State::Exited, &[]),
         ];
-        assert_eq!(nodes.each_ref().map(|node| picture.asks(node)), [false, true, true, false]);
-        let lines = picture.describe(&nodes, &BTreeMap::from([("b".into(), "the leader".into())]));
+        let nodes = nodes.map(|state| PictureNode {
+            word: Some(state.name.clone()),
+            answer: if state.name == "b" { "the leader".into() } else { String::new() },
+            state,
+        });
+        let lines = picture.describe(&nodes);
         let expected = [
             "node a running <front>",
             "node b running the leader",

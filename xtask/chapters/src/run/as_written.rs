@@ -1,7 +1,7 @@
 //! Brings a line of output into the form that the text has: with its placeholders, and with the
 //! columns that its own addresses would give a table.
 
-use crate::document::{Pattern, values};
+use crate::document::{Capture, Pattern, node_values, values};
 
 /// Replaces the values that differ between runs, as the rules do.
 type Mask<'m> = &'m dyn Fn(&str) -> String;
@@ -18,6 +18,10 @@ pub(super) struct AsWritten {
     /// From each value to its placeholder.
     placeholders: Vec<(String, String)>,
     is_table: bool,
+    /// From each captured node in the output to its `${NAME}`.
+    elected: Vec<(String, String)>,
+    /// What captures a node from this output.
+    captures: Vec<Capture>,
 }
 
 impl AsWritten {
@@ -37,10 +41,46 @@ impl AsWritten {
             loose: Pattern::parse(&Vec::from_iter(expected.iter().map(loose))).ok()?,
             placeholders: values.iter().map(|(from, to)| (to.clone(), from.clone())).collect(),
             is_table,
+            elected: Vec::new(),
+            captures: Vec::new(),
         })
     }
 
+    pub(super) fn with_elected(
+        self,
+        elected: Vec<(String, String)>,
+        captures: Vec<Capture>,
+    ) -> Self {
+        AsWritten { elected, captures, ..self }
+    }
+
+    /// A captured node gets its `${NAME}` unless the text calls it by name. So neither `accept` nor
+    /// a record keeps the winner of one election.
     pub(super) fn line(&self, text: &str, mask: Mask<'_>) -> String {
+        let fitting = |line: &str| {
+            let masked = mask(line);
+            Vec::from_iter((0..self.expected.len()).filter(|at| self.pattern.fits(*at, &masked)))
+        };
+        let written = self.with_placeholders(text, mask);
+        let general = self.without_elected(text);
+        let fits = fitting(&written);
+        if general != text && (fits.is_empty() || fits == fitting(&general)) {
+            return general;
+        }
+        written
+    }
+
+    fn without_elected(&self, text: &str) -> String {
+        let mut text = text.to_owned();
+        for capture in &self.captures {
+            if let Some(value) = capture.regex.captures(&text).and_then(|found| found.get(1)) {
+                text.replace_range(value.range(), &node_values::reference(&capture.name));
+            }
+        }
+        values::replace(&text, &self.elected)
+    }
+
+    fn with_placeholders(&self, text: &str, mask: Mask<'_>) -> String {
         let general = values::replace(text, &self.placeholders);
         let (masked, loose) = (mask(text), without_widths(&mask(text), self.is_table));
         let (all, masked_general) = (0..self.expected.len(), mask(&general));

@@ -27,9 +27,9 @@ impl Runner<'_> {
         block: &Block,
         console: &Console,
         name: &str,
-        is_new: bool,
         seen: &mut Seen,
     ) -> anyhow::Result<()> {
+        let is_new = self.is_new();
         let [earlier @ .., step] = &console.steps[..] else { bail!("the block has no command") };
         if !earlier.is_empty() {
             self.attempt(block, console, 0..earlier.len(), &mut Attempt::default(), seen)?;
@@ -50,11 +50,7 @@ impl Runner<'_> {
             let all = self.listen(name, started, LISTENING_TIME.min(limit / 2));
             return self.note(block, console, step, &all, seen);
         }
-        if is_new && console.eventually.is_some() {
-            // It waits the whole time, which a check will not do.
-            self.deadline += limit;
-        }
-        let until = Instant::now() + self.time_left()?.min(limit);
+        let until = Instant::now() + limit;
         let (mut all, mut late) = (Vec::new(), None);
         for (mut session, node) in started {
             let (progress, compared) =
@@ -82,7 +78,6 @@ impl Runner<'_> {
             console.how == Match::Subset || step.expected.iter().any(|it| it == "...");
         if let Some((node, compared)) = late.filter(|_| skips_lines && returned.is_none()) {
             seen.unfinished = compared;
-            self.time_left()?;
             let place = if all.len() > 1 { format!(" on {node}") } else { String::new() };
             let limit = humantime::format_duration(limit);
             bail!("the expected lines did not appear{place} within {limit}");
@@ -109,7 +104,6 @@ impl Runner<'_> {
         time: Duration,
     ) -> Vec<Ended> {
         let until = Instant::now() + time;
-        self.deadline += time;
         let mut all = Vec::new();
         for (mut session, node) in started {
             session.peek(until);
@@ -129,7 +123,8 @@ impl Runner<'_> {
         is_new: bool,
         until: Instant,
     ) -> anyhow::Result<(Progress, Vec<String>)> {
-        let (memory, written) = (self.left.memory.clone(), self.as_written(block, step, node)?);
+        let (memory, written) =
+            (self.left.memory.clone(), self.as_written(block, step, node, &[])?);
         // The first node may use up the time. The others have had that time too.
         let until = until.max(Instant::now() + Duration::from_millis(100));
         let mut compared: Vec<String> = Vec::new();
@@ -157,8 +152,8 @@ impl Runner<'_> {
         signal: &str,
         seen: &mut Seen,
     ) -> anyhow::Result<()> {
-        let (step, limit) = (&console.steps[0], self.time_left()?.min(console.timeout));
-        let until = Instant::now() + limit;
+        let step = &console.steps[0];
+        let until = Instant::now() + console.timeout;
         let mut stopped = Vec::new();
         for node in self.nodes(block) {
             let at = self.left.background.iter().rposition(|it| it.is(name, &node));

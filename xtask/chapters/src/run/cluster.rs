@@ -74,6 +74,22 @@ pub(crate) trait Cluster: Sync {
     }
 }
 
+/// Runs a short script in these nodes at the same time. The results are in their order.
+pub(super) fn exec_on_each(
+    cluster: &dyn Cluster,
+    nodes: &[String],
+    script: &str,
+) -> Vec<anyhow::Result<Output>> {
+    std::thread::scope(|scope| {
+        let mut threads = Vec::new();
+        for node in nodes {
+            threads.push(scope.spawn(move || cluster.exec(node, script, lab::STEP_LIMIT)));
+        }
+        let joined = threads.into_iter().map(|thread| thread.join());
+        joined.map(|result| result.unwrap_or_else(|why| std::panic::resume_unwind(why))).collect()
+    })
+}
+
 /// A cluster of real nodes. It is removed when this value is dropped or a signal stops the process.
 pub(crate) struct Real {
     recorder: OnceLock<Option<Recorder>>,

@@ -4,13 +4,17 @@ use std::ops::Range;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::Context as _;
+use anyhow::bail;
 
 use super::session::{Ended, Progress};
-use super::{Left, Runner, Shared, captured_values, curl};
-use crate::document::{Block, Console, Finding, Layout, Mode, Role, Step};
-use crate::judge::{compare, http};
+use super::{InBlock, Left, Runner, Shared, captured_values, curl};
+use crate::document::{Block, Capture, Console, Finding, Layout, Mode, Role, Step};
+use crate::judge::{compare, http, repetition};
 use crate::record::Seen;
+
+/// The least and the most time between two attempts of a command.
+const SHORTEST_PAUSE: Duration = Duration::from_millis(100);
+const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
 /// What the steps of a block leave for its later steps.
 #[derive(Clone, Default)]
@@ -21,125 +25,157 @@ pub(super) struct Attempt {
     http_errors: Vec<http::Error>,
 }
 
+/// The state before some steps, from which they can run again.
+struct Checkpoint {
+    attempt: Attempt,
+    seen: Seen,
+    in_block: InBlock,
+    left: Left,
+}
+
 impl Runner<'_> {
     pub(super) fn commands(
         &mut self,
         block: &Block,
         console: &Console,
-        is_new: bool,
         seen: &mut Seen,
     ) -> anyhow::Result<()> {
-        self.raw.clear();
-        let result = match &console.mode {
-            Mode::Run => self.run_to_end(block, console, seen),
-            Mode::Start(name) => self.begin(block, console, name, is_new, seen),
-            Mode::Stop { name, signal } => self.end(block, console, name, signal, seen),
+        self.in_block = InBlock::default();
+        for node in self.nodes(block) {
+            let answer = |answer: &String| Ok(self.filled(&self.with_values(answer, &node)?));
+            let answers = console.answers.iter().map(answer).collect::<anyhow::Result<_>>()?;
+            self.in_block.answers.insert(node, answers);
+        }
+
+        let result = match (&console.mode, console.eventually) {
+            (Mode::Run, Some(limit)) => self.repeat(block, console, limit, seen),
+            (Mode::Run, None) => {
+                self.attempt(block, console, 0..console.steps.len(), &mut Attempt::default(), seen)
+            }
+            (Mode::Start(name), _) => self.begin(block, console, name, seen),
+            (Mode::Stop { name, signal }, _) => self.end(block, console, name, signal, seen),
         };
         self.close_client(console);
         result?;
-        self.capture(block, console, seen)
-    }
-
-    /// Takes the value even from unexpected output, which the author may be about to accept.
-    fn capture(&mut self, block: &Block, console: &Console, seen: &Seen) -> anyhow::Result<()> {
-        let Some(capture) = console.capture.as_ref().filter(|_| !compare::has_failed(block, seen))
-        else {
+        if compare::has_failed(block, seen) {
             return Ok(());
-        };
-        let missing = || format!("the output has no match for `capture={}`", capture.name);
-        let value = capture.of(&self.raw).with_context(missing)?;
-        self.left.captured.insert(capture.name.clone(), value);
+        }
+
+        if let Some(Capture { name, is_node, .. }) = self.missing_capture(console) {
+            let what = if *is_node { "no match that names a node" } else { "no match" };
+            bail!("the output has {what} for `capture={name}`");
+        }
+        if let Some(unused) = self.in_block.answers.values().map(Vec::len).max().filter(|n| *n > 0)
+        {
+            let all = console.answers.len();
+            let text = format!("the commands have asked for {} of {all} answers", all - unused);
+            seen.findings.push(Finding::new(block.span.0, text, "remove the other answers"));
+        }
         Ok(())
     }
 
-    /// Runs all steps. With `wait`, the last command is repeated apart from the others.
-    fn run_to_end(
-        &mut self,
-        block: &Block,
-        console: &Console,
-        seen: &mut Seen,
-    ) -> anyhow::Result<()> {
-        let last = if console.wait.is_some() { console.last_command() } else { 0 };
-        let mut attempt = Attempt::default();
-        if last > 0 {
-            self.repeat(block, 0..last, console.eventually, &mut attempt, seen)?;
-            if compare::has_failed(block, seen) {
-                return Ok(());
-            }
-        }
-        self.repeat(block, last..console.steps.len(), console.waiting_time(), &mut attempt, seen)
+    fn missing_capture<'c>(&self, console: &'c Console) -> Option<&'c Capture> {
+        console.captures.iter().find(|capture| !self.in_block.captured.contains(&capture.name))
     }
 
-    /// Runs these steps until their output is right, or until `limit` is over.
+    /// Runs the steps in order, and repeats each one that differs from the text until `limit` is
+    /// over. So a command that has worked, such as the join of a cluster, runs only once.
     ///
     /// A new block shows no output to wait for, and its first output may be the very state that it
-    /// should wait out. So after its first success, it waits until `limit` is over, and runs again.
+    /// should wait out. So its last command runs again when `limit` is over.
     fn repeat(
         &mut self,
         block: &Block,
-        steps: Range<usize>,
-        limit: Option<Duration>,
-        attempt: &mut Attempt,
+        console: &Console,
+        limit: Duration,
         seen: &mut Seen,
     ) -> anyhow::Result<()> {
-        let console = block.console().context("the block has no commands")?;
-        let end = Instant::now() + limit.unwrap_or_default();
-        let until = end.min(self.deadline);
-        let is_new = self.run.policy.new.contains(&self.index) && steps.end == console.steps.len();
-
-        // Each attempt starts from this state.
-        let first_attempt = attempt.clone();
-        let first_seen = seen.clone();
-        let Left { memory, jobs, states, .. } = self.left.clone();
-        let raw_lines = self.raw.len();
-
+        let started = Instant::now();
+        let until = started + limit;
+        let starts = console.repeat_starts();
+        let mut attempt = Attempt::default();
+        // There is one for each element of `starts` that has run.
+        let mut checkpoints = Vec::new();
         let mut early_success: Option<Seen> = None;
-        loop {
-            seen.clone_from(&first_seen);
-            attempt.clone_from(&first_attempt);
-            self.left.memory.clone_from(&memory);
-            self.left.jobs.clone_from(&jobs);
-            self.raw.truncate(raw_lines);
-            if steps.start > 0 {
-                self.left.states.clone_from(&states);
-            }
+
+        while let Some(&first) = starts.get(checkpoints.len()) {
+            checkpoints.push(self.checkpoint(&attempt, seen));
+            let end = starts.get(checkpoints.len()).copied().unwrap_or(console.steps.len());
+            let is_last = end == console.steps.len();
 
             let began = Instant::now();
-            let result = self.attempt(block, console, steps.clone(), attempt, seen);
-            let is_right =
-                result.is_ok() && self.run.policy.ends_wait(self.chapter, self.index, seen);
-            if let Some(early) = early_success {
-                // A silent command such as `createdb` may succeed only once. That was its goal.
-                if !is_right && early.steps.iter().all(|step| step.lines.is_empty()) {
-                    *seen = early;
-                    return Ok(());
-                }
-                seen.has_waited_out = true;
-                return result;
-            }
-            if is_right && is_new && began < end && limit.is_some() {
-                early_success = Some(seen.clone());
-                // A check will not wait so long, so this time does not count for the chapter.
-                let rest = end.saturating_duration_since(Instant::now());
-                self.deadline += rest;
-                thread::sleep(rest);
-                continue;
+            let result = self.attempt(block, console, first..end, &mut attempt, seen);
+            let lacks_value = is_last && self.missing_capture(console).is_some();
+            let is_right = result.is_ok()
+                && !lacks_value
+                && self.run.policy.ends_wait(self.chapter, self.index, seen);
+            seen.has_waited_out = Instant::now() + SHORTEST_PAUSE > until;
+
+            // A silent command such as `createdb` may succeed only once. That was its goal.
+            if let Some(early) = early_success.take()
+                && !is_right
+                && early.steps[first..].iter().all(|step| step.lines.is_empty())
+            {
+                *seen = early;
+                return Ok(());
             }
 
-            let has_given_up = self.audience.as_ref().is_some_and(|it| it.has_given_up());
-            let next = Instant::now() + console.every;
-            if is_right || has_given_up || next > until {
-                seen.has_waited_out = next > end;
-                return result;
+            let is_over = seen.has_waited_out || self.has_given_up();
+            let pause = if is_right && is_last && self.is_new() && !is_over {
+                early_success = Some(seen.clone());
+                limit
+            } else if is_right || is_over {
+                result?;
+                if compare::has_failed(block, seen) {
+                    break;
+                }
+                continue;
+            } else {
+                // Slow answers mean a busy machine, and more attempts would only delay the nodes.
+                began.elapsed().max(started.elapsed() / 20).clamp(SHORTEST_PAUSE, LONGEST_PAUSE)
+            };
+
+            let wrong = repetition::first_wrong_step(block, seen).filter(|_| !is_right);
+            let again = starts.partition_point(|start| *start <= wrong.unwrap_or(first).min(first));
+            if let Some(checkpoint) = checkpoints.drain(again - 1..).next() {
+                self.go_back_to(checkpoint, &mut attempt, seen);
             }
-            // After a timeout, the next attempt gets a new shell with the last saved state.
-            self.is_stuck = false;
             self.tell(|audience| audience.repeats());
-            // Slow answers mean a busy machine, and more attempts would only delay the nodes.
-            let rest = began.elapsed().min(Duration::from_secs(1));
-            thread::sleep(
-                console.every.max(rest.min(until.saturating_duration_since(Instant::now()))),
-            );
+            self.pause_until(until.min(Instant::now() + pause));
+        }
+        Ok(())
+    }
+
+    fn checkpoint(&self, attempt: &Attempt, seen: &Seen) -> Checkpoint {
+        Checkpoint {
+            attempt: attempt.clone(),
+            seen: seen.clone(),
+            in_block: self.in_block.clone(),
+            left: self.left.clone(),
+        }
+    }
+
+    /// Forgets what the steps after a checkpoint have printed. Their shells and clients stay.
+    fn go_back_to(&mut self, checkpoint: Checkpoint, attempt: &mut Attempt, seen: &mut Seen) {
+        *attempt = checkpoint.attempt;
+        *seen = checkpoint.seen;
+        self.in_block = checkpoint.in_block;
+        self.left.memory = checkpoint.left.memory;
+        self.left.jobs = checkpoint.left.jobs;
+        self.left.captured = checkpoint.left.captured;
+        self.left.named_nodes = checkpoint.left.named_nodes;
+        // After a timeout, the next attempt gets a new shell with the last saved state.
+        self.is_stuck = false;
+    }
+
+    fn has_given_up(&self) -> bool {
+        self.audience.as_ref().is_some_and(|audience| audience.has_given_up())
+    }
+
+    /// Ends early if the audience does not want to wait any longer.
+    fn pause_until(&self, end: Instant) {
+        while Instant::now() < end && !self.has_given_up() {
+            thread::sleep(SHORTEST_PAUSE.min(end.saturating_duration_since(Instant::now())));
         }
     }
 
@@ -153,10 +189,10 @@ impl Runner<'_> {
         seen: &mut Seen,
     ) -> anyhow::Result<()> {
         let Attempt { whole, client, http_errors } = attempt;
-        whole.resize(self.nodes(block).len(), Ended::new(Progress::Done(0), Vec::new()));
+        // A command on the reader's machine has an output too.
+        whole.resize(self.nodes(block).len().max(1), Ended::new(Progress::Done(0), Vec::new()));
         for number in steps.clone() {
             let step = &console.steps[number];
-            let limit = self.time_left()?.min(console.timeout);
             if step.role != Role::Output {
                 self.tell(|audience| audience.command(&step.command));
             }
@@ -167,9 +203,9 @@ impl Runner<'_> {
                     }
                     std::mem::take(whole)
                 }
-                Role::Command => self.execute(block, console, step, limit)?,
+                Role::Command => self.execute(block, console, step)?,
                 Role::Dialogue | Role::Typed => {
-                    vec![self.converse(block, number, client, limit, seen)?]
+                    vec![self.converse(block, number, client, seen)?]
                 }
             };
             // The greeting of a client that starts in the prose is no output of the block.
@@ -190,7 +226,7 @@ impl Runner<'_> {
         }
 
         // A later step may show the error, so this waits for the end of the block.
-        let goes_on = console.wait.is_some() && steps.end < console.steps.len();
+        let goes_on = console.waiting_time().is_some() && steps.end < console.steps.len();
         if !goes_on
             && let Some(finding) = http_errors.iter().find_map(|it| it.finding(block, &seen.steps))
         {

@@ -7,24 +7,19 @@ use std::sync::LazyLock;
 
 use regex::Regex;
 
-use super::Cluster;
-
 /// Has the real `curl`, and the files of the shells.
 const DIRECTORY: &str = "/usr/lib/quorate-book";
 
-/// Puts the script in place of `curl`. Before version 8.3, curl cannot write the notes, and stays.
-pub(super) fn watch(cluster: &dyn Cluster) {
-    let script = format!(
+/// A command that puts the script in place of `curl`. Before version 8.3, curl cannot write the
+/// notes, and stays.
+pub(super) fn install() -> String {
+    format!(
         "[ ! -d {DIRECTORY} ] && curl=$(command -v curl) && \
          [ -z \"$(curl -qsw '%output{{/dev/null}}' file:///dev/null)\" ] && \
          mkdir -p -m 777 {DIRECTORY}/http && cp \"$curl\" {DIRECTORY}/curl && \
          printf %s {} >\"$curl.new\" && chmod 755 \"$curl.new\" && mv \"$curl.new\" \"$curl\"",
         lab::quoted(include_str!("curl.sh"))
-    );
-    for node in cluster.nodes() {
-        // A node that does not answer fails at its first block.
-        drop(cluster.exec(&node, &script, lab::STEP_LIMIT));
-    }
+    )
 }
 
 /// Shell text that makes `curl.sh` note the answers for this shell.

@@ -6,12 +6,13 @@
 
 use std::time::Instant;
 
+use super::Runner;
+use super::cluster::exec_on_each;
 use super::session::Ended;
 use super::survival::TRIAL;
-use super::{Cluster, Runner};
 use crate::document::{Action, Block, Step};
 use crate::judge::daemons::{CommandRun, DaemonHistory};
-use crate::record::{Observed, Orphan, RunningProcess, Sign};
+use crate::record::{Observed, Orphan, RunningProcess, Sign, StepPlace};
 use lab::engine::State;
 
 /// On a node with systemd, the shells of the blocks run below this copy of the reaper.
@@ -28,7 +29,8 @@ pub(super) const REPORT: &str = "{ IFS=' ' read -r __time __rest </proc/uptime &
 pub(super) struct Daemons {
     runs: Vec<CommandRun>,
     orphans: Vec<Orphan>,
-    last_command: Option<Instant>,
+    /// When each of these commands has ended.
+    ends: Vec<(StepPlace, Instant)>,
 }
 
 /// Shell text that puts the reaper before the shell in `$s`, if the node needs that.
@@ -36,14 +38,9 @@ pub(super) fn below_reaper() -> String {
     format!("[ ! -x {REAPER_PATH} ] || s=\"{REAPER_PATH} $s\"")
 }
 
-/// Prepares nodes whose first process is systemd, which does not tell how an orphan has ended.
-pub(super) fn install_reaper(cluster: &dyn Cluster) {
-    let script =
-        format!("printf %s {} >{REAPER_PATH} && chmod 755 {REAPER_PATH}", lab::quoted(lab::REAPER));
-    for node in cluster.nodes() {
-        // A node that does not answer fails at its first block.
-        drop(cluster.exec(&node, &script, lab::STEP_LIMIT));
-    }
+/// A command for nodes whose first process is systemd, which does not tell how an orphan has ended.
+pub(super) fn install_reaper() -> String {
+    format!("printf %s {} >{REAPER_PATH} && chmod 755 {REAPER_PATH}", lab::quoted(lab::REAPER))
 }
 
 impl Runner<'_> {
@@ -66,19 +63,22 @@ impl Runner<'_> {
             let Some(end) = clock else { continue };
             let place = (self.index, step.line);
             self.left.daemons.runs.push(CommandRun { node, place, end, jobs });
-            self.left.daemons.last_command = Some(Instant::now());
+            self.left.daemons.ends.push((place, Instant::now()));
         }
     }
 
     /// Reports the daemons that have died, at the end of the run. An event can erase the notes of a
     /// node, so they are saved before it. `next` is the next block that runs.
     pub(super) fn report_daemons(&mut self, next: Option<&Block>, observed: &mut Observed) {
-        let Some(last_command) = self.left.daemons.last_command else { return };
+        let Some(&(_, last_command)) = self.left.daemons.ends.last() else { return };
         if next.is_some_and(|next| !matches!(next.action, Action::Event { .. })) {
             return;
         }
-        std::thread::sleep(TRIAL.saturating_sub(last_command.elapsed()));
         self.collect_daemons(observed);
+        if self.has_young_daemon(observed) {
+            std::thread::sleep(TRIAL.saturating_sub(last_command.elapsed()));
+            self.collect_daemons(observed);
+        }
         if next.is_some() {
             return;
         }
@@ -90,21 +90,28 @@ impl Runner<'_> {
         }
     }
 
+    /// Whether a daemon has not had its time to fail yet.
+    fn has_young_daemon(&self, observed: &Observed) -> bool {
+        let mut young = self.left.daemons.ends.iter().filter(|(_, end)| end.elapsed() < TRIAL);
+        young.any(|(place, _)| observed.daemons.contains(place))
+    }
+
     /// Asks the nodes which daemons have ended, and which ones still run.
     fn collect_daemons(&mut self, observed: &mut Observed) {
         let take = format!("cat {0} /proc/[0-9]*/stat; rm -f {0}", lab::REAPER_NOTES);
-        for node in self.cluster.states().unwrap_or_default() {
-            if node.state == State::Running
-                && let Ok(notes) = self.cluster.exec(&node.name, &take, lab::STEP_LIMIT)
-            {
-                let orphans = notes.lines.iter().filter_map(|note| Orphan::parse(&node.name, note));
-                self.left.daemons.orphans.extend(orphans);
+        let states = self.cluster.states().unwrap_or_default().into_iter();
+        let nodes = states.filter(|node| node.state == State::Running).map(|node| node.name);
+        let nodes = Vec::from_iter(nodes);
 
-                let running = notes.lines.iter().filter_map(|line| RunningProcess::parse(line));
-                let Daemons { runs, orphans, .. } = &self.left.daemons;
-                let history = DaemonHistory { blocks: &self.chapter.blocks, runs, orphans };
-                observed.daemons.extend(history.starters(&node.name, &Vec::from_iter(running)));
-            }
+        for (node, notes) in nodes.iter().zip(exec_on_each(self.cluster, &nodes, &take)) {
+            let Ok(notes) = notes else { continue };
+            let orphans = notes.lines.iter().filter_map(|note| Orphan::parse(node, note));
+            self.left.daemons.orphans.extend(orphans);
+
+            let running = notes.lines.iter().filter_map(|line| RunningProcess::parse(line));
+            let Daemons { runs, orphans, .. } = &self.left.daemons;
+            let history = DaemonHistory { blocks: &self.chapter.blocks, runs, orphans };
+            observed.daemons.extend(history.starters(node, &Vec::from_iter(running)));
         }
     }
 }

@@ -1,10 +1,11 @@
 //! Types the lines of a page into a client, and keeps the client for the blocks that continue.
 
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::{Context as _, bail};
 
+use super::answers::Answers;
 use super::session::{Ended, Progress, Script, Session};
 use super::{Runner, Seat, Shared, locked};
 use crate::document::{Block, Console, Role, Step, colour};
@@ -42,7 +43,6 @@ impl Runner<'_> {
         block: &Block,
         number: usize,
         running: &mut Option<Shared>,
-        limit: Duration,
         seen: &mut Seen,
     ) -> anyhow::Result<Ended> {
         let console = block.console().context("the block has no commands")?;
@@ -50,7 +50,7 @@ impl Runner<'_> {
         let step = &console.steps[number];
         let later = &console.steps[number + 1..];
         let is_last = later.first().is_none_or(|next| next.role != Role::Typed);
-        let until = Instant::now() + limit;
+        let until = Instant::now() + console.timeout;
 
         if step.role == Role::Dialogue {
             let is_implied = number == 0 && console.client().is_some_and(|it| it.is_implied);
@@ -68,6 +68,7 @@ impl Runner<'_> {
         let shared = running.as_ref().context("no command takes this line")?;
         let mut session = locked(shared);
         session.echo = self.echo(&node);
+        session.answers = Answers::new(&self.in_block.answers[&node]);
 
         // A last prompt that stands alone only shows that the program waits. But after Python's
         // `...`, the empty line completes a statement.
@@ -79,6 +80,7 @@ impl Runner<'_> {
             self.exchange(&mut session, console, step, &node, until)?
         };
 
+        self.keep_answers(&node, &session);
         let lines = std::mem::take(&mut session.lines);
         let why = match end {
             None if is_last => {
@@ -111,10 +113,7 @@ impl Runner<'_> {
                 self.is_stuck = true;
                 let limit = humantime::format_duration(console.timeout);
                 let last = self.cluster.generalise(lines.last().map_or("", String::as_str));
-                match self.time_left() {
-                    Ok(_) => format!("no prompt within {limit}; the last line is `{last}`"),
-                    Err(late) => late.to_string(),
-                }
+                format!("no prompt within {limit}; the last line is `{last}`")
             }
             Some(end) => return Ok(Ended::new(end, lines)),
         };

@@ -1,14 +1,16 @@
 //! Collects what the pictures, tables and recordings of a chapter show.
 
-use std::collections::BTreeMap;
+use std::ops::Range;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use super::session::{Ended, Progress, Script, Session};
-use super::{ASK, HOME, Runner, in_time};
-use crate::document::{Block, Clip, Made, Picture};
+use super::{ASK, HOME, Runner, addresses, captured_values, in_time};
+use crate::document::node_values::is_value;
+use crate::document::{Block, Clip, Made, Picture, PictureNode, values};
 use crate::record::{Seen, StepRecord, generated, help, recording, timeline, topology};
 use lab::Output;
+use lab::engine::State;
 use lab::project::STATUS;
 
 /// A topology picture is a diagram of the cluster's nodes and their status. The runner records the
@@ -59,30 +61,57 @@ impl Runner<'_> {
         picture: &Picture,
         seen: &mut Seen,
     ) -> anyhow::Result<()> {
-        let mut nodes = self.cluster.states()?;
-        nodes.retain(|node| self.nodes(block).contains(&node.name));
-        let mut answers = BTreeMap::new();
-        for node in nodes.iter().filter(|node| picture.asks(node)) {
-            let Some(command) = &picture.command else { break };
-            let script = Script {
-                commands: vec![(self.cluster.localise(command), None)],
-                restore: self.left.states.get(&(node.name.clone(), None)).cloned(),
-                ..Script::default()
+        let mut states = self.cluster.states()?;
+        states.retain(|state| self.nodes(block).contains(&state.name));
+        let words = picture.named_nodes();
+
+        let mut nodes = Vec::new();
+        for state in states {
+            let named = &self.left.named_nodes;
+            // After an election, a node that the picture does not name is another one in each run.
+            let own_name = Some(&state.name).filter(|_| named.is_empty());
+            let word = own_name.or(named.word_for(&state.name, &words));
+            let word = word.or(named.switched_off_as(&state.name)).cloned();
+
+            nodes.push(PictureNode { state, word, answer: String::new() });
+        }
+        if let Some(command) = &picture.command {
+            let is_asked = |node: &&mut PictureNode| {
+                node.state.state == State::Running && picture.role_of(node).is_none()
             };
-            let mut session = Session::start(self.cluster, &node.name, &script)?;
-            let Ended { end, lines, .. } = session.finish(Instant::now() + ASK);
-            let first = lines.first().map(|line| self.line(block, line, false).compared());
-            let first = first.unwrap_or_default();
-            anyhow::ensure!(
-                end == Progress::Done(0),
-                "`{command}` failed on {}: {first}",
-                node.name
-            );
-            answers.insert(node.name.clone(), first);
+            self.ask_roles(block, command, nodes.iter_mut().filter(is_asked))?;
         }
         let command = picture.command.clone().unwrap_or_default();
-        let lines = picture.describe(&nodes, &answers);
+        let lines = picture.describe(&nodes);
         seen.steps.push(StepRecord { command, lines, ..StepRecord::default() });
+        Ok(())
+    }
+
+    /// Runs the command of a picture on these nodes at the same time, and notes their first lines.
+    fn ask_roles<'n>(
+        &mut self,
+        block: &Block,
+        command: &str,
+        nodes: impl Iterator<Item = &'n mut PictureNode>,
+    ) -> anyhow::Result<()> {
+        let text = captured_values::line(&self.cluster.localise(command), &self.left.captured);
+        let mut started = Vec::new();
+        for node in nodes {
+            let script = Script {
+                commands: vec![(text.clone().whole(), None)],
+                restore: self.left.states.get(&(node.state.name.clone(), None)).cloned(),
+                ..Script::default()
+            };
+            started.push((Session::start(self.cluster, &node.state.name, &script)?, node));
+        }
+
+        for (mut session, node) in started {
+            let Ended { end, lines, .. } = session.finish(Instant::now() + ASK);
+            node.answer =
+                lines.first().map_or_default(|line| self.line(block, line, false).compared());
+            let (name, answer) = (&node.state.name, &node.answer);
+            anyhow::ensure!(end == Progress::Done(0), "`{command}` failed on {name}: {answer}");
+        }
         Ok(())
     }
 
@@ -113,10 +142,37 @@ impl Runner<'_> {
             anyhow::anyhow!("the nodes were not observed from the start; run the chapter again")
         })?;
         let times = &self.left.starts[covered.start..=covered.end];
-        let lines = recording::lines(observations, &blocks[covered], times)?;
-        let lines = lines.iter().map(|line| self.cluster.generalise(line)).collect();
+        let renaming = self.renaming(&covered);
+        let mut lines = recording::lines(observations, &blocks[covered], times)?;
+        for line in &mut lines {
+            *line = values::replace(&self.cluster.generalise(line), &renaming);
+        }
         seen.steps.push(StepRecord { lines, ..StepRecord::default() });
         Ok(())
+    }
+
+    /// New names and addresses for the nodes in a recording of these blocks, so that it is the same
+    /// whichever node was elected.
+    fn renaming(&self, covered: &Range<usize>) -> Vec<(String, String)> {
+        let header = &self.chapter.header;
+        let mut text = String::new();
+        for block in &self.chapter.blocks[covered.clone()] {
+            let place = block.place.nodes(&[]).into_iter().filter(|word| is_value(word));
+            text.extend(place.chain(recording::commands(block)).map(|part| part + "\n"));
+        }
+        let free = header.names.iter().filter(|node| !values::has_word(&text, node));
+        let free = Vec::from_iter(free.cloned());
+
+        let mut renaming = Vec::new();
+        for (old, new) in
+            self.left.named_nodes.renaming(covered, &|word| text.contains(word), &free)
+        {
+            if old != new {
+                renaming.push((addresses::in_text(header, &old), addresses::in_text(header, &new)));
+                renaming.push((old, new));
+            }
+        }
+        renaming
     }
 
     pub(super) fn made(&self, block: &Block, made: &Made, seen: &mut Seen) -> anyhow::Result<()> {

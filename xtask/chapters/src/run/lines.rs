@@ -3,10 +3,11 @@
 use anyhow::bail;
 
 use super::as_written::AsWritten;
+use super::labels::LabelledOutput;
 use super::session::{self, Ended, Progress};
 use super::{Runner, addresses};
 use crate::document::redact::Memory;
-use crate::document::{Block, Console, Finding, Step, colour};
+use crate::document::{Block, Console, Finding, Step, colour, node_values, values};
 use crate::judge::compare;
 use crate::judge::findings::{self, Failure};
 use crate::record::{Line, Seen, StepRecord};
@@ -23,6 +24,7 @@ impl Runner<'_> {
         seen: &mut Seen,
     ) -> anyhow::Result<()> {
         let mut record = StepRecord { command: step.command.clone(), ..StepRecord::default() };
+        self.capture(block, console, ended);
         let real = self.lines(block, console, step, ended, seen)?;
         record.lines = compared(&real);
         let exits = ended.iter().map(|it| self.exit_code(it.end, console));
@@ -39,6 +41,41 @@ impl Runner<'_> {
         Ok(())
     }
 
+    /// Takes the values that the block has not captured yet, even from unexpected output, which the
+    /// author may be about to accept.
+    fn capture(&mut self, block: &Block, console: &Console, ended: &[Ended]) {
+        let nodes = self.nodes(block);
+        for (index, one) in ended.iter().enumerate() {
+            let printer = nodes.get(index).map_or("", String::as_str);
+            for line in one.lines.iter().filter(|_| !console.captures.is_empty()) {
+                let line = colour::plain(line);
+                for capture in &console.captures {
+                    let value = capture.value_in(&line, printer);
+                    let Some(value) =
+                        value.filter(|_| !self.in_block.captured.contains(&capture.name))
+                    else {
+                        continue;
+                    };
+                    if capture.is_node {
+                        let Some(node) = self.node_at(value) else { continue };
+                        self.left.named_nodes.capture(&capture.name, &node, self.index);
+                    }
+                    self.left.captured.insert(capture.name.clone(), value.to_owned());
+                    self.in_block.captured.insert(capture.name.clone());
+                }
+            }
+        }
+    }
+
+    /// The node that a program means by a name or an address, with or without a port.
+    fn node_at(&self, value: &str) -> Option<String> {
+        let header = &self.chapter.header;
+        let value = self.cluster.generalise(value.trim());
+        let host = value.rsplit(['/', '@']).next()?.split(':').next()?;
+        let has_address = |node: &&String| addresses::in_text(header, node) == host;
+        header.names.iter().find(has_address).or_else(|| header.node_called(host)).cloned()
+    }
+
     /// The exit code of a command, or why it has none.
     fn exit_code(&self, end: Progress, console: &Console) -> anyhow::Result<i64> {
         match end {
@@ -49,11 +86,12 @@ impl Runner<'_> {
             }
             Progress::TooMuch => bail!("the block printed more than 8 MiB; add `| head`"),
             Progress::Late | Progress::Printed => {
-                // The limit of the chapter may have come first.
-                self.time_left()?;
+                let other = match console.terminal {
+                    Some(_) => "answer its question with `answers=`",
+                    None => "keep it running with `bg=NAME`",
+                };
                 bail!(
-                    "timed out after {}; allow more with `timeout=`, or keep it running with \
-                     `bg=NAME`",
+                    "timed out after {}; allow more with `timeout=`, or {other}",
                     humantime::format_duration(console.timeout)
                 )
             }
@@ -87,65 +125,107 @@ impl Runner<'_> {
         seen: &mut Seen,
     ) -> anyhow::Result<Vec<Line>> {
         let nodes = self.nodes(block);
-        let mut of_nodes = Vec::new();
+        let elected = self.elected_in(ended);
+        let mut outputs = Vec::new();
         for (index, one) in ended.iter().enumerate() {
-            let written = self.as_written(block, step, nodes.get(index).map_or("", |it| it))?;
+            let node = nodes.get(index).cloned().unwrap_or_default();
+            let written = self.as_written(block, step, &node, &elected)?;
             let mut lines = Vec::new();
             for line in compare::essential(step, &one.lines) {
-                self.raw.push(colour::plain(line));
                 lines.push(self.line_as(block, line, console.terminal.is_some(), written.as_ref()));
             }
-            of_nodes.push(lines);
+            outputs.push(LabelledOutput { label: node, lines });
         }
         if ended.len() < 2 || ended.iter().all(|it| it.lines.is_empty()) {
-            return Ok(of_nodes.concat());
+            return Ok(outputs.into_iter().flat_map(|output| output.lines).collect());
+        }
+
+        let mut outputs = self.relabel(console, step, outputs);
+        let has_labels = step.expected.iter().any(|line| console.labels.contains(line));
+        if outputs.len() == 1 && !has_labels {
+            return Ok(outputs.remove(0).lines);
         }
         let mut labelled = Vec::new();
-        for (node, lines) in nodes.iter().zip(&of_nodes) {
+        for LabelledOutput { label, lines } in &outputs {
             // A page may put an empty line between two nodes.
-            let has_gap = |pair: &[String]| pair[0].is_empty() && pair[1] == format!("{node}:");
+            let has_gap = |pair: &[String]| pair[0].is_empty() && pair[1] == format!("{label}:");
             if step.expected.windows(2).any(has_gap) {
                 labelled.push(Line::of(Vec::new()));
             }
-            labelled.push(Line::label(node));
+            labelled.push(Line::label(label));
             labelled.extend_from_slice(lines);
         }
-        let is_label = |line: &String| nodes.iter().any(|node| *line == format!("{node}:"));
         let fits = |lines: &[Line]| compare::fits(console, step, &compared(lines));
-        let other = nodes.iter().zip(&of_nodes).find(|(_, lines)| !fits(lines));
+        let other = outputs.iter().find(|output| !fits(&output.lines));
         // A line like `db:` is output if each node prints it.
-        let has_labels = step.expected.iter().any(is_label) && (other.is_some() || fits(&labelled));
-        if step.expected.is_empty() || has_labels {
+        if step.expected.is_empty() || (has_labels && (other.is_some() || fits(&labelled))) {
             return Ok(labelled);
         }
         if fits(&labelled) {
-            if let Some((node, _)) = other {
+            if let Some(LabelledOutput { label, .. }) = other {
                 let next = "name the nodes that print it, with `node=` or with labels like `web:`";
-                let text = format!("{node} has not printed this output");
+                let text = format!("{label} has not printed this output");
                 seen.findings.push(Finding::new(step.first, text, next));
             }
             return Ok(labelled);
         }
-        let is_same = of_nodes.windows(2).all(|pair| compared(&pair[0]) == compared(&pair[1]));
-        Ok(if other.is_none() || is_same { of_nodes.swap_remove(0) } else { labelled })
+        let is_same = outputs.array_windows().all(|[one, next]| one.compared() == next.compared());
+        Ok(if other.is_none() || is_same { outputs.swap_remove(0).lines } else { labelled })
     }
 
-    /// `None` if the expected lines have neither a placeholder nor an address of a node.
+    /// The captured nodes that an output names, each with its `${NAME}`. There are none if it also
+    /// names another node, because it is then a list of members, which is the same in each run.
+    fn elected_in(&self, ended: &[Ended]) -> Vec<(String, String)> {
+        let named = &self.left.named_nodes;
+        if named.is_empty() {
+            return Vec::new();
+        }
+        let text = Vec::from_iter(ended.iter().map(|one| one.lines.join("\n"))).join("\n");
+        let text = self.cluster.generalise(&text);
+
+        let mut elected = Vec::new();
+        let mut elected_nodes = Vec::new();
+        for (name, value) in &self.left.captured {
+            let (word, value) = (node_values::reference(name), self.cluster.generalise(value));
+            if let Some(node) = named.node(&word).filter(|_| values::has_word(&text, &value)) {
+                elected_nodes.push(node.to_owned());
+                elected.push((value, word));
+            }
+        }
+        let header = &self.chapter.header;
+        let mut others = header.names.iter().filter(|node| !elected_nodes.contains(node));
+        let is_named = |node: &String| {
+            values::has_word(&text, node)
+                || values::has_word(&text, &addresses::in_text(header, node))
+        };
+        if others.any(is_named) { Vec::new() } else { elected }
+    }
+
+    /// `None` if neither the expected lines nor the output have anything to translate.
     pub(super) fn as_written(
         &self,
         block: &Block,
         step: &Step,
         node: &str,
+        elected: &[(String, String)],
     ) -> anyhow::Result<Option<AsWritten>> {
         let text = step.expected.join("\n");
         let mut values = self.values(&text, node)?;
+        let references = self.left.captured.keys().map(|name| node_values::reference(name));
+        let used = references.filter(|word| text.contains(word));
+        values.extend(used.map(|word| (word.clone(), word)));
         for (_, value) in &mut values {
             *value = self.cluster.generalise(&self.filled(value));
         }
-        if values.is_empty() && !addresses::has_any(&self.chapter.header, &text) {
+
+        let captures = block.console().into_iter().flat_map(|console| &console.captures);
+        let captures = Vec::from_iter(captures.filter(|capture| capture.is_node).cloned());
+        let has_nothing = values.is_empty() && elected.is_empty() && captures.is_empty();
+        if has_nothing && !addresses::has_any(&self.chapter.header, &text) {
             return Ok(None);
         }
-        Ok(AsWritten::new(&step.expected, &values, &|line| block.rules.masked(line)))
+        let written = AsWritten::new(&step.expected, &values, &|line| block.rules.masked(line));
+        Ok(written.map(|written| written.with_elected(elected.to_vec(), captures)))
     }
 
     pub(super) fn line(&mut self, block: &Block, text: &str, has_colours: bool) -> Line {

@@ -1,6 +1,7 @@
 //! Runs the blocks of a chapter on nodes, and returns what it has observed.
 
 mod addresses;
+mod answers;
 mod as_written;
 mod background;
 mod captured_values;
@@ -11,8 +12,10 @@ mod daemons;
 mod dialogue;
 mod figures;
 mod files;
+mod labels;
 mod lines;
 mod machines;
+mod named_nodes;
 mod own_addresses;
 pub(crate) mod requirements;
 mod session;
@@ -31,10 +34,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 pub(crate) use self::cluster::{Cluster, Real};
+use self::named_nodes::NamedNodes;
 use self::session::Session;
 use self::single::Audience;
 use crate::document::redact::Memory;
-use crate::document::{Action, Block, Chapter, Place, values};
+use crate::document::{Action, Block, Chapter, Mode, Place, values};
 use crate::judge::{Policy, Stop, compare};
 use crate::project::checked;
 use crate::record::{InstalledPackage, Observed, Seen};
@@ -88,6 +92,7 @@ pub(crate) struct Left {
     /// The values that `capture=` has extracted from command output, by name. Later commands refer
     /// to such a value as `${NAME}`.
     captured: BTreeMap<String, String>,
+    named_nodes: NamedNodes,
     /// For timelines: the start (in Unix milliseconds) and the label of each visible `host` block.
     events: Vec<(u64, String)>,
     /// The time at which each block has begun, in Unix milliseconds.
@@ -105,6 +110,26 @@ fn locked(shell: &Shared) -> MutexGuard<'_, Session> {
 }
 
 impl Left {
+    /// The block with the nodes that its captured values name in this run.
+    pub(crate) fn resolve(&self, block: &Block, all: &[String]) -> anyhow::Result<Block> {
+        let mut resolved = self.named_nodes.resolve(block, all)?;
+        if let (Some(Mode::Stop { name, .. }), Place::Nodes(nodes)) =
+            (block.console().map(|console| &console.mode), &mut resolved.place)
+        {
+            // An event for a captured value may have ended the command on one of them.
+            let runs = |node: &String| self.background.iter().any(|command| command.is(name, node));
+            if nodes.iter().any(runs) {
+                nodes.retain(runs);
+            }
+        }
+        Ok(resolved)
+    }
+
+    /// Like [`Left::resolve`], for an event.
+    pub(crate) fn resolve_event(&self, event: &lab::Event) -> anyhow::Result<lab::Event> {
+        self.named_nodes.resolve_event(event)
+    }
+
     /// A script that opens a shell with the directory and variables of this user's last block.
     pub(crate) fn interactive(&self, node: &str, user: Option<&str>) -> String {
         let state = self.states.get(&(node.to_owned(), user.map(str::to_owned)));
@@ -135,7 +160,7 @@ pub(crate) fn go_back(
 
 /// Runs a chapter from its first block.
 pub(crate) fn chapter(chapter: &Chapter, cluster: &dyn Cluster, run: &Run<'_>) -> Observed {
-    resume(chapter, cluster, run, &mut Vec::new())
+    resume(chapter, cluster, run, &mut Vec::new(), None)
 }
 
 /// Continues a chapter at the first block that has not run yet. The parameter `left` is a list of
@@ -146,8 +171,10 @@ pub(crate) fn resume(
     cluster: &dyn Cluster,
     run: &Run<'_>,
     left: &mut Vec<Left>,
+    audience: Option<Arc<dyn Audience>>,
 ) -> Observed {
     let mut runner = Runner::new(chapter, cluster, run, left.last().cloned().unwrap_or_default());
+    runner.audience = audience;
     let mut observed = Observed::default();
     let wanted = chapter.blocks.iter().enumerate().take(run.blocks.end);
     let clip = |block: &Block| match &block.action {
@@ -171,17 +198,12 @@ pub(crate) fn resume(
             continue;
         }
         (run.progress)(block);
-        let is_new = run.policy.new.contains(&index);
         runner.index = index;
-        runner.release(block);
-        runner.prepare_units(block);
         if run.policy.delayed.contains(&index) {
-            runner.deadline += PAUSE;
             std::thread::sleep(PAUSE);
         }
-        let seen = runner.block(block, is_new);
+        let seen = runner.block(block);
         (run.finished)(block, &seen);
-        runner.watch_units(block);
         left.push(runner.left.clone());
         let has_failed = compare::has_failed(block, &seen);
         let is_judged = index >= run.blocks.start;
@@ -196,8 +218,9 @@ pub(crate) fn resume(
         observed.seen.insert(index, seen);
         let mut later = chapter.blocks.iter().take(run.blocks.end).skip(index + 1);
         let next = later.find(|it| !it.action.is_idle()).filter(|_| !stop);
-        runner.report_units(next, &mut observed);
-        let has_died = runner.report_deaths(next, &mut observed);
+        let next = next.map(|next| runner.resolve(next).unwrap_or_else(|_| next.clone()));
+        runner.report_units(next.as_ref(), &mut observed);
+        let has_died = runner.report_deaths(next.as_ref(), &mut observed);
         if stop || runner.is_stuck || (has_died && run.policy.stop != Stop::Never) {
             break;
         }
@@ -217,10 +240,9 @@ pub(crate) fn resume(
 /// The packages of all nodes. A node that is off, or has no dpkg, adds none.
 fn installed_packages(cluster: &dyn Cluster) -> Arc<[InstalledPackage]> {
     let mut packages = BTreeSet::new();
-    for node in cluster.nodes() {
-        if let Ok(output) = cluster.exec(&node, "dpkg-query --show 2>/dev/null", ASK) {
-            packages.extend(output.lines.iter().filter_map(|line| InstalledPackage::parse(line)));
-        }
+    let outputs = cluster::exec_on_each(cluster, &cluster.nodes(), "dpkg-query --show 2>/dev/null");
+    for output in outputs.into_iter().flatten() {
+        packages.extend(output.lines.iter().filter_map(|line| InstalledPackage::parse(line)));
     }
     packages.into_iter().collect()
 }
@@ -229,30 +251,35 @@ struct Runner<'a> {
     chapter: &'a Chapter,
     cluster: &'a dyn Cluster,
     run: &'a Run<'a>,
-    deadline: Instant,
     left: Left,
-    /// The output of the last command, before redaction.
-    raw: Vec<String>,
+    in_block: InBlock,
     /// What the cluster has shown up to the end of the latest recording.
     observed: Option<Vec<lab::view::Observation>>,
     /// The position of the block that runs.
     index: usize,
     /// Whether a command of a page has not ended, or has ended its shell. Nothing can follow it.
     is_stuck: bool,
-    /// Watches the output arrive, in a tour.
+    /// Watches the output arrive, in a tour or in `write`.
     audience: Option<Arc<dyn Audience>>,
+}
+
+/// What the commands of the running block have done so far.
+#[derive(Clone, Default)]
+struct InBlock {
+    /// The names of the values that they have captured.
+    captured: BTreeSet<String>,
+    /// The answers that no command has asked for yet, by node.
+    answers: BTreeMap<String, Vec<String>>,
 }
 
 impl<'a> Runner<'a> {
     fn new(chapter: &'a Chapter, cluster: &'a dyn Cluster, run: &'a Run<'a>, left: Left) -> Self {
-        let deadline = Instant::now() + chapter.header.timeout;
         Runner {
             chapter,
             cluster,
             run,
-            deadline,
             left,
-            raw: Vec::new(),
+            in_block: InBlock::default(),
             observed: None,
             index: 0,
             is_stuck: false,
@@ -260,27 +287,29 @@ impl<'a> Runner<'a> {
         }
     }
 
-    fn block(&mut self, block: &Block, is_new: bool) -> Seen {
+    fn resolve(&self, block: &Block) -> anyhow::Result<Block> {
+        self.left.resolve(block, &self.cluster.nodes())
+    }
+
+    /// Runs a block as the page has written it.
+    fn block(&mut self, written: &Block) -> Seen {
+        let mut seen = Seen::default();
+        let block = &match self.resolve(written) {
+            Ok(block) => block,
+            Err(why) => return Seen { trouble: Some(why.to_string()), ..seen },
+        };
+        seen.place = written.place.depends_on_run().then(|| block.place_name());
+        self.release(block);
+        self.prepare_units(block);
+
         let started = Instant::now();
         if block.place == Place::Host && !block.hide {
             self.left.events.push((now_ms(), block.label()));
         }
         let fired = self.left.memory.fired.clone();
-        let mut seen = Seen::default();
-        let result = match &block.action {
-            Action::Console(console) => self.commands(block, console, is_new, &mut seen),
-            Action::Event { is_reset: true, .. } => self.reset(),
-            Action::Event { event, .. } => self.cluster.cause(event),
-            Action::Picture(picture) => self.picture(block, picture, &mut seen),
-            Action::File(shown) => self.file(block, shown),
-            Action::Topology { .. } => self.topology(block, &mut seen),
-            Action::Timeline { .. } => self.timeline(block, &mut seen),
-            Action::Made { made, .. } => self.made(block, made, &mut seen),
-            Action::Recording(clip) => self.recording(block, clip, &mut seen),
-            Action::NotRun(_) | Action::Provenance | Action::Replay { .. } => Ok(()),
-        };
-        if let Err(error) = result {
-            seen.trouble = Some(format!("{error:#}"));
+        match self.act(block, &mut seen) {
+            Ok(()) => self.left.named_nodes.follow(written, &self.cluster.nodes()),
+            Err(error) => seen.trouble = Some(format!("{error:#}")),
         }
         let more = |(name, count): (&String, &usize)| {
             (fired.get(name) != Some(count)).then(|| name.clone())
@@ -288,37 +317,50 @@ impl<'a> Runner<'a> {
         seen.rules = self.left.memory.fired.iter().filter_map(more).collect();
         seen.elapsed = started.elapsed();
         seen.date = Some(checked::today());
+        self.watch_units(block);
         seen
+    }
+
+    fn act(&mut self, block: &Block, seen: &mut Seen) -> anyhow::Result<()> {
+        if matches!(block.action, Action::Console(_) | Action::File(_)) {
+            self.left.named_nodes.check_running(&self.nodes(block))?;
+        }
+        match &block.action {
+            Action::Console(console) => self.commands(block, console, seen),
+            Action::Event { is_reset: true, .. } => self.reset(),
+            Action::Event { event, .. } => self.cluster.cause(event),
+            Action::Picture(picture) => self.picture(block, picture, seen),
+            Action::File(shown) => self.file(block, shown),
+            Action::Topology { .. } => self.topology(block, seen),
+            Action::Timeline { .. } => self.timeline(block, seen),
+            Action::Made { made, .. } => self.made(block, made, seen),
+            Action::Recording(clip) => self.recording(block, clip, seen),
+            Action::NotRun(_) | Action::Provenance | Action::Replay { .. } => Ok(()),
+        }
+    }
+
+    /// Whether the running block shows no output yet, so that any output is right.
+    fn is_new(&self) -> bool {
+        self.run.policy.new.contains(&self.index)
     }
 
     /// Installs what notices the HTTP errors and the daemons on nodes without an agent.
     fn watch_new_nodes(&self) {
-        curl::watch(self.cluster);
+        let mut script = curl::install();
         if self.chapter.header.has_systemd() {
-            daemons::install_reaper(self.cluster);
+            script += &format!("; {}", daemons::install_reaper());
         }
+        // A node that does not answer fails at its first block.
+        cluster::exec_on_each(self.cluster, &self.cluster.nodes(), &script);
     }
 
-    /// Replaces the nodes. As for the first ones, their start does not count for the time limit.
+    /// Replaces the nodes.
     fn reset(&mut self) -> anyhow::Result<()> {
-        let started = Instant::now();
         let result = self.cluster.reset();
         self.is_stuck = result.is_err();
         result?;
         self.watch_new_nodes();
-        self.deadline += started.elapsed();
         Ok(())
-    }
-
-    /// The time that the chapter still has.
-    fn time_left(&self) -> anyhow::Result<Duration> {
-        let left = self.deadline.saturating_duration_since(Instant::now());
-        anyhow::ensure!(
-            !left.is_zero(),
-            "the chapter took longer than {}; allow more with `timeout` in its header",
-            humantime::format_duration(self.chapter.header.timeout)
-        );
-        Ok(left)
     }
 
     /// Replaces each `${NAME}` in an argument with its captured value.

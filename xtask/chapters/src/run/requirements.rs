@@ -81,6 +81,7 @@ pub(crate) fn check_allowed(project: &Project, chapter: &Chapter) -> anyhow::Res
 pub(crate) fn image(project: &Project, chapter: &Chapter, ui: Ui) -> anyhow::Result<String> {
     let Some(machines) = &chapter.header.machines else { return lab::image_key() };
     let mut names = machines.packages.clone();
+    names.retain(|name| !machines.offered.contains(name));
     if machines.ssh {
         names.extend(lab::SSH_PACKAGES.map(str::to_owned));
     }
@@ -89,6 +90,7 @@ pub(crate) fn image(project: &Project, chapter: &Chapter, ui: Ui) -> anyhow::Res
         Some(name) => Software::Image(name.clone()),
         None => Software::Debian(Packages {
             names: names.into_iter().collect(),
+            offered: machines.offered.clone(),
             files: machines
                 .package_files
                 .iter()

@@ -5,6 +5,9 @@
 //!
 //! The lasting shell of a node reads its commands from its input. A command that needs a terminal
 //! gets a shell of its own, and travels in the environment, so that `pkill -f` does not find it.
+//!
+//! bash runs with `-i`, because a `.bashrc` does nothing in any other shell. It gets all text from
+//! inside a sourced file, where it prints no prompts and announces no jobs.
 
 use std::fmt::Write as _;
 use std::hash::{BuildHasher as _, RandomState};
@@ -13,6 +16,7 @@ use std::time::{Duration, Instant};
 
 use regex::Regex;
 
+use super::answers::Answers;
 use super::single::Echo;
 use super::{Cluster, curl, daemons, traps};
 use crate::document::block::{SECOND, Stderr};
@@ -23,6 +27,28 @@ use lab::{Attachment, COMMAND_MARK, Next, Process};
 
 /// Sets `$s` to the best shell of a node.
 const CHOOSE: &str = "s=sh; command -v bash >/dev/null && s=bash";
+
+/// Starts `$s` for the text in `QUORATE_BLOCK`. An interactive bash first complains that it has no
+/// job control, so its errors are lost until [`PREAMBLE`]. The number is one that no page uses.
+const RUN_BLOCK: &str = r#"case $s in
+*bash) exec $s --norc -i -c '. /dev/fd/47 47<<<"$QUORATE_BLOCK"' 2>/dev/null;;
+*) exec $s -c 'eval "$QUORATE_BLOCK"';;
+esac"#;
+/// The start of that text.
+const PREAMBLE: &str = "exec 2>&1; unset QUORATE_BLOCK HISTFILE; [ -z \"${BASH-}\" ] || set +mH; ";
+
+/// The rest of it for a lasting shell, which runs each text up to a null byte. After `set -x`, this
+/// loop must not show. Other shells than bash read their input as they are, and skip those bytes.
+const READ_INPUT: &str = r#"[ -n "${BASH-}" ] || exec $0
+while { IFS= read -r -d '' __text; } 2>/dev/null; do
+{ eval "$__text" 2>&47 47>&-; } 47>&2 2>/dev/null; done"#;
+
+/// Reads the files that bash reads when its user logs in. `/etc/profile` is left out, because it
+/// would replace the `PATH` of the image.
+const LOG_IN: &str = "[ -z \"${BASH-}\" ] || { export SHELL=$BASH; \
+    for __file in /etc/bash.bashrc /etc/profile.d/*.sh; do [ ! -r $__file ] || . $__file; done; \
+    for __file in ~/.bash_profile ~/.bash_login ~/.profile; do \
+    [ ! -r $__file ] || { . $__file; break; }; done; } </dev/null >/dev/null";
 
 /// What a shell has to do.
 #[derive(Clone, Debug, Default)]
@@ -42,6 +68,10 @@ pub(crate) struct Script {
     pub(crate) last_exit: i64,
     /// Whether programs must not redraw the lines of the terminal.
     pub(crate) is_dumb: bool,
+    /// Whether the terminal shows what is typed.
+    pub(crate) has_echo: bool,
+    /// What to type when the commands ask.
+    pub(crate) answers: Vec<String>,
     /// Another user than root.
     pub(crate) user: Option<String>,
     /// Whether the shell reports what happens inside each command; see [`traps`].
@@ -51,7 +81,7 @@ pub(crate) struct Script {
 impl Script {
     /// The text for the shell. It is one line, so that the shell's messages count from line 1.
     fn text(&self, mark: &str) -> String {
-        let mut text = String::from("unset QUORATE_BLOCK; ");
+        let mut text = String::from(PREAMBLE);
         for number in 0..self.commands.len() {
             let name = format!("QUORATE_COMMAND_{number}");
             let _ok = write!(text, "__command_{number}=${name}; unset {name}; ");
@@ -87,17 +117,17 @@ impl Script {
 
     /// The script that starts the shell.
     fn launcher(&self) -> String {
-        let shell = "$s -c 'eval \"$QUORATE_BLOCK\"'";
         let reaper = if self.is_watched { daemons::below_reaper() } else { ":".to_owned() };
         match self.terminal {
             Some((width, height)) => {
-                format!("{CHOOSE}; stty cols {width} rows {height} -echo; exec {shell}")
+                let echo = if self.has_echo { "echo" } else { "-echo" };
+                format!("{CHOOSE}; stty cols {width} rows {height} {echo}; {RUN_BLOCK}")
             }
             // A command that ends with `&` may print after the runner has stopped reading. The
             // second `cat` then takes its output, or it would die of a broken pipe.
             None => format!(
                 "{CHOOSE}; {reaper}; \
-                 {shell} 2>&1 </dev/null | {{ cat; exec cat >/dev/null; }} 2>/dev/null"
+                 ({RUN_BLOCK}) 2>&1 </dev/null | {{ cat; exec cat >/dev/null; }} 2>/dev/null"
             ),
         }
     }
@@ -158,9 +188,11 @@ fn restore(file: Option<&str>, user: Option<&str>) -> String {
     let home = user.map_or("cd /root".to_owned(), |user| {
         format!("HOME=~{user}; export HOME USER={user} LOGNAME={user}; cd || cd /")
     });
-    let saved =
-        file.map_or_default(|file| format!("[ ! -f {file} ] || {{ . {file}; cd \"$PWD\"; }};"));
-    format!("{{ {home}; {saved} }} 2>/dev/null")
+    let state = match file {
+        Some(file) => format!("if [ -f {file} ]; then . {file}; cd \"$PWD\"; else {LOG_IN}; fi"),
+        None => LOG_IN.to_owned(),
+    };
+    format!("{{ {home}; {state}; }} 2>/dev/null")
 }
 
 /// A script that opens an interactive shell with the state in `file`.
@@ -231,6 +263,11 @@ pub(crate) struct Session {
     end: Option<Progress>,
     /// Also gets each line, as soon as it is read.
     pub(super) echo: Option<Echo>,
+    pub(super) answers: Answers,
+    /// Whether the terminal shows what is typed.
+    has_echo: bool,
+    /// Whether a question was ended here, so that the program's own line break would be a second.
+    skips_line_break: bool,
 }
 
 impl Session {
@@ -251,7 +288,9 @@ impl Session {
         variables.push(script.terminal.map_or("COLUMNS=80", |_| term).to_owned());
         let (has_terminal, user) = (script.terminal.is_some(), script.user.as_deref());
         let attachment = Attachment { has_terminal, has_input: false, user };
-        Ok(Session::of(cluster.spawn(node, &script.launcher(), &variables, attachment)?, mark))
+        let process = cluster.spawn(node, &script.launcher(), &variables, attachment)?;
+        let answers = Answers::new(&script.answers);
+        Ok(Session { answers, has_echo: script.has_echo, ..Session::of(process, mark) })
     }
 
     /// Starts a shell that waits for [`Session::enter`], with the state in a file.
@@ -262,12 +301,13 @@ impl Session {
         state: Option<&str>,
     ) -> anyhow::Result<Session> {
         let attachment = Attachment { has_terminal: false, has_input: true, user };
-        let launcher = format!("{CHOOSE}; {}; exec $s 2>&1", daemons::below_reaper());
-        let variables = ["COLUMNS=80", "USER=root", "LOGNAME=root"].map(str::to_owned);
+        let launcher = format!("{CHOOSE}; {}; {RUN_BLOCK}", daemons::below_reaper());
+        let block = format!("QUORATE_BLOCK={PREAMBLE}{READ_INPUT}");
+        let variables = ["COLUMNS=80", "USER=root", "LOGNAME=root", &block].map(str::to_owned);
         let mut shell =
             Session::of(cluster.spawn(node, &launcher, &variables, attachment)?, new_mark());
         let (start, traps) = (start(state, user, &shell.mark), traps::install());
-        shell.type_in(&format!("shopt -s expand_aliases 2>/dev/null; {start}; {traps}\n"));
+        shell.send(&format!("{start}; {traps}"));
         Ok(shell)
     }
 
@@ -282,6 +322,9 @@ impl Session {
             between,
             has_blank: false,
             echo: None,
+            answers: Answers::default(),
+            has_echo: false,
+            skips_line_break: false,
             pid,
             started,
             end,
@@ -294,14 +337,14 @@ impl Session {
         let text = lab::quoted(&traps::completed(command));
         let quoted = format!("{}{text} </dev/null", traps::replay(command));
         let before = [traps::REPORT, daemons::REPORT, curl::REPORT, &copy_state(save)].join(" ");
-        self.type_in(&format!("{}{}\n", traps::depth(command), run(&quoted, stderr, &before, "")));
+        self.send(&format!("{}{}", traps::depth(command), run(&quoted, stderr, &before, "")));
     }
 
     /// Lets a lasting shell go on from the state and the exit code that another shell has left.
     pub(crate) fn take_over(&mut self, state: Option<&str>, user: Option<&str>, last_exit: i64) {
         // The state has the other shell's functions, among them the one that prints its mark.
         let (state, mark) = (restore(state, user), define_mark(&self.mark));
-        self.type_in(&format!("{state} || :; {mark}; __code={last_exit}\n"));
+        self.send(&format!("{state} || :; {mark}; __code={last_exit}"));
     }
 
     /// Moves what the jobs of a lasting shell have printed since its last command to `between`.
@@ -316,7 +359,7 @@ impl Session {
     /// Asks a lasting shell for the exit code of a job that has ended.
     pub(crate) fn exit_of_job(&mut self, pid: i64, until: Instant) -> Option<i64> {
         self.set_aside();
-        self.type_in(&format!("{{ wait {pid} && :; __mark done $?; }} 2>/dev/null\n"));
+        self.send(&format!("{{ wait {pid} && :; __mark done $?; }} 2>/dev/null"));
         let Ended { end: Progress::Done(code), mut lines, .. } = self.finish(until) else {
             return None;
         };
@@ -341,7 +384,8 @@ impl Session {
 
     /// Reads one piece of output. `None` if it completes no line.
     fn receive(&mut self, limit: Duration) -> Option<Progress> {
-        match self.process.next(limit) {
+        let due = self.answer_due_after().filter(|silence| *silence < limit);
+        match self.process.next(due.unwrap_or(limit)) {
             Next::Bytes(bytes) => {
                 let has_line = bytes.contains(&b'\n');
                 self.unread.extend(bytes);
@@ -349,8 +393,33 @@ impl Session {
             }
             Next::TooMuch => Some(Progress::TooMuch),
             Next::Ended => Some(Progress::Exited(None)),
+            Next::Late if due.is_some() => self.answer(),
             Next::Late => Some(Progress::Late),
         }
+    }
+
+    /// The text before the cursor.
+    fn unfinished(&self) -> String {
+        colour::plain(&on_screen(&self.unread))
+    }
+
+    fn answer_due_after(&self) -> Option<Duration> {
+        if self.answers.left.is_empty() {
+            return None;
+        }
+        self.answers.due_after(&self.unfinished())
+    }
+
+    /// Types the next answer. Without an echo, nothing else would end the line of its question.
+    fn answer(&mut self) -> Option<Progress> {
+        let answer = self.answers.take(&self.unfinished())?;
+        self.type_in(&format!("{answer}\n"));
+        if !self.has_echo {
+            self.unread.push(b'\n');
+            self.read_lines();
+            self.skips_line_break = true;
+        }
+        None
     }
 
     /// Reads all that arrives before `until`. Returns the end of the command, and keeps it for the
@@ -373,8 +442,7 @@ impl Session {
         until: Instant,
     ) -> Option<Progress> {
         const PROMPT_MAX: usize = 4096;
-        while self.unread.len() > PROMPT_MAX || !is_prompt(&colour::plain(&on_screen(&self.unread)))
-        {
+        while self.unread.len() > PROMPT_MAX || !is_prompt(&self.unfinished()) {
             match self.receive(until.saturating_duration_since(Instant::now())) {
                 None | Some(Progress::Printed) => {}
                 end => {
@@ -417,6 +485,11 @@ impl Session {
         self.process.type_in(text);
     }
 
+    /// Lets a lasting shell run a text.
+    fn send(&mut self, text: &str) {
+        self.type_in(&format!("{text}\n\0"));
+    }
+
     /// Reads the complete lines up to the end of the command.
     fn read_lines(&mut self) -> Option<Progress> {
         let unread = std::mem::take(&mut self.unread);
@@ -443,6 +516,10 @@ impl Session {
 
     fn read(&mut self, line: String) -> Progress {
         let Some(words) = line.strip_prefix(&self.mark) else {
+            if std::mem::take(&mut self.skips_line_break) && line.is_empty() {
+                return Progress::Printed;
+            }
+            self.answers.note_line(&line);
             let had_blank = std::mem::replace(&mut self.has_blank, line.is_empty());
             if had_blank {
                 self.add(String::new());

@@ -22,14 +22,13 @@ impl Runner<'_> {
         block: &Block,
         console: &Console,
         step: &Step,
-        limit: Duration,
     ) -> anyhow::Result<Vec<Ended>> {
-        let until = Instant::now() + limit;
+        let until = Instant::now() + console.timeout;
         if block.place == Place::Host {
             // The toolkit may restart any node. A new shell starts from the saved state, if any.
             let jobs = &self.left.jobs;
             self.left.shells.retain(|seat, _| jobs.iter().any(|job| job.seat == *seat));
-            Ok(vec![ended(self.on_host(step, limit)?)])
+            Ok(vec![ended(self.on_host(step, console.timeout)?)])
         } else if console.terminal.is_some() {
             self.on_terminals(block, console, step, until)
         } else {
@@ -63,6 +62,9 @@ impl Runner<'_> {
                 save: Some(save.clone()),
                 is_continued: true,
                 is_watched: true,
+                // debconf then asks in plain lines too.
+                is_dumb: !console.answers.is_empty(),
+                has_echo: !console.answers.is_empty(),
                 last_exit: self.left.terminal_exits.get(&seat).copied().unwrap_or_default(),
                 ..self.script(&node, console, std::slice::from_ref(step))?
             };
@@ -72,6 +74,7 @@ impl Runner<'_> {
         let mut all = Vec::new();
         for (mut shell, seat, save) in started {
             let ended = finish(&mut shell, until);
+            self.keep_answers(&seat.0, &shell);
             if let Progress::Done(code) = ended.end {
                 self.left.terminal_exits.insert(seat.clone(), code);
                 self.left.states.insert(seat, save);
@@ -123,6 +126,11 @@ impl Runner<'_> {
         Ok(all)
     }
 
+    /// Leaves the answers that a shell has not needed to the next command of the block.
+    pub(super) fn keep_answers(&mut self, node: &str, shell: &Session) {
+        self.in_block.answers.insert(node.to_owned(), shell.answers.left.clone().into());
+    }
+
     /// Where the commands of a block run on this node.
     pub(super) fn seat(&self, node: &str, console: &Console) -> Seat {
         let seat = (node.to_owned(), console.user().map(str::to_owned));
@@ -160,6 +168,7 @@ impl Runner<'_> {
             stderr: console.stderr,
             terminal: console.terminal,
             restore: self.left.states.get(&seat).cloned(),
+            answers: self.in_block.answers.get(node).cloned().unwrap_or_default(),
             user: seat.1,
             ..Script::default()
         })

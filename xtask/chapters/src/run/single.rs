@@ -58,8 +58,7 @@ pub(crate) fn block(
     let mut runner = Runner::new(chapter, cluster, run, std::mem::take(left));
     runner.index = run.blocks.start;
     runner.audience = Some(audience);
-    runner.release(block);
-    let seen = runner.block(block, false);
+    let seen = runner.block(block);
     *left = runner.left;
     seen
 }

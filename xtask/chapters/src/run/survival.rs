@@ -116,6 +116,7 @@ impl Runner<'_> {
         for command in &mut self.left.background {
             command.is_watched &= !may_end(self.chapter, block, &command.node);
             command.is_asked |= asks;
+            command.is_stopped |= clears(block, &command.node);
         }
         self.left.jobs.iter_mut().for_each(|job| job.is_watched &= !asks);
     }

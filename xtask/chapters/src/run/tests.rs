@@ -91,13 +91,9 @@ impl Cluster for Fake {
     fn host(
         &self,
         words: &[String],
-        timeout: Duration,
+        _timeout: Duration,
         _printed: &dyn Fn(&str),
     ) -> anyhow::Result<Output> {
-        if words == ["sleep", "infinity"] {
-            std::thread::sleep(timeout);
-            return Ok(Output { timed_out: true, ..self.answer("host", "") });
-        }
         Ok(self.answer("host", &words.join(" ")))
     }
     fn logs(&self, _node: &str) -> anyhow::Result<Vec<String>> {
@@ -182,20 +178,12 @@ fn another_exit_code_and_a_timeout_are_drifts() {
     let observed = run(&chapter, &Fake::default().on("fail", &[(2, "no")]));
     assert!(reports(&drifts(&chapter, &observed)).contains("exit 2 instead of 1"));
     let observed = run(&chapter, &Fake::default().on("fail", &[(137, "TIMEOUT")]));
-    assert!(reports(&drifts(&chapter, &observed)).contains("timed out after 10s"));
-}
-
-#[test]
-fn limit_of_the_chapter_is_named_when_it_ends_a_command() {
-    let mut chapter = good("@run id=a timeout=5m\n```console\n$ sleep infinity\n```\n");
-    chapter.header.timeout = Duration::from_millis(200);
-    let report = reports(&drifts(&chapter, &run(&chapter, &Fake::default())));
-    assert!(report.contains("longer than 200ms; allow more with `timeout` in its"), "{report}");
+    assert!(reports(&drifts(&chapter, &observed)).contains("timed out after 1m"));
 }
 
 #[test]
 fn eventually_repeats_until_the_output_matches() {
-    let text = "@run id=a eventually=5s every=1ms\n```console\n$ cat f\nthere\n```\n";
+    let text = "@run id=a eventually=5s\n```console\n$ cat f\nthere\n```\n";
     let cluster = Fake::default().on("cat f", &[(1, "id-1 none"), (1, "none"), (0, "there")]);
     let observed = run(&good(text), &cluster);
     assert_eq!(reports(&drifts(&good(text), &observed)), "");
@@ -204,6 +192,52 @@ fn eventually_repeats_until_the_output_matches() {
     let late = text.replace("5s", "5ms");
     let observed = run(&good(&late), &Fake::default().on("cat f", &[(0, "never")]));
     assert_eq!(drifts(&good(&late), &observed).len(), 1);
+}
+
+#[test]
+fn eventually_repeats_only_the_command_that_differs() {
+    for text in [
+        "```console\n$ join\njoined\n$ list\ntwo\n$ leave\n```\n",
+        "```console\n$ join\n$ list\n```\n@expect [\"joined\", \"two\"]\n",
+    ] {
+        let chapter = good(&format!("@run eventually\n{text}"));
+        let cluster =
+            Fake::default().on("join", &[(0, "joined")]).on("list", &[(0, "one"), (0, "two")]);
+        assert_eq!(reports(&drifts(&chapter, &run(&chapter, &cluster))), "");
+        let asked = cluster.noted.lock().unwrap().join(" ").replace("host: ", "");
+        assert_eq!(asked.trim_suffix(" leave"), "join list list", "{text}");
+    }
+}
+
+#[test]
+fn eventually_goes_back_to_the_wrong_part_of_an_output() {
+    let chapter = good("@run eventually\n```console\n$ a\n$ b\n```\n@expect [\"1\", \"2\"]\n");
+    let cluster = Fake::default().on("a", &[(0, "0"), (0, "1")]).on("b", &[(0, "2")]);
+    assert_eq!(reports(&drifts(&chapter, &run(&chapter, &cluster))), "");
+}
+
+#[test]
+fn record_is_the_same_whichever_node_was_elected() {
+    let chapter = good(
+        "@run eventually capture='LEADER:leader (\\w+)'\n```console\n$ status\nleader [..]\nh1 h2 h3\n\
+         ```\n@run id=b\n```console\n$ kill ${LEADER}\nkilled ${LEADER}\n```\n\
+         @file=x.yaml node=${LEADER} to=/x\n```yaml\n```\n",
+    );
+    let record = |leader: &str| {
+        let cluster = Fake::default()
+            .on(
+                "status",
+                &[(0, "leader none\nh1 h2 h3"), (0, &format!("leader {leader}\nh1 h2 h3"))],
+            )
+            .on(&format!("kill {leader}"), &[(0, &format!("killed {leader}"))]);
+        let observed = run(&chapter, &cluster);
+        assert_eq!(reports(&drifts(&chapter, &observed)), "");
+        assert!(
+            cluster.noted.lock().unwrap().iter().any(|it| it.starts_with(&format!("{leader}: /x")))
+        );
+        record::print(&renew::record(&chapter, &observed.seen, &ChapterRecord::default(), &files()))
+    };
+    assert_eq!(record("h2"), record("h3"));
 }
 
 #[test]
@@ -403,10 +437,10 @@ fn run_continues_after_the_unchanged_blocks() {
     let progress = |_: &Block| {};
     let run = run_of(&progress);
     let mut left = Vec::new();
-    super::resume(&good(&text("none")), &cluster, &run, &mut left);
+    super::resume(&good(&text("none")), &cluster, &run, &mut left, None);
     assert_eq!(left.len(), 2);
     left.truncate(1);
-    let observed = super::resume(&good(&text("two")), &cluster, &run, &mut left);
+    let observed = super::resume(&good(&text("two")), &cluster, &run, &mut left, None);
     assert_eq!(reports(&drifts(&good(&text("two")), &observed)), "");
     assert_eq!(observed.seen.keys().copied().collect::<Vec<_>>(), [1]);
     let asked = cluster.noted.lock().expect("not poisoned").join("\n");
@@ -513,7 +547,7 @@ fn going_back_undoes_the_edit_of_a_file() {
         let cluster = Fake::default().on("cat '/a'", &[(0, "a = 0")]);
         let mut left = Vec::new();
         let page = saving_page(how, "a = 1\n");
-        super::resume(&page, &cluster, &run_of(&|_| {}), &mut left);
+        super::resume(&page, &cluster, &run_of(&|_| {}), &mut left, None);
         super::go_back(&cluster, &mut left, 0).unwrap();
         assert_eq!(last_upload(&cluster), "a = 0\n", "{how}");
     }

@@ -2,10 +2,13 @@
 
 use clap::Parser;
 
-use super::args::{Isolate, Nodes, Partition};
+use super::args::{CutArgs, Isolate, Nodes};
+use super::network::degrade;
 use super::network::partition::{self, CutOptions};
 use super::nodes::power;
+use super::plan::measure::Measure;
 use super::plan::names;
+use super::plan::network_faults::Kind;
 use crate::engine::{Engine, Power};
 use crate::interrupt::Stop;
 use crate::ui::Ui;
@@ -21,8 +24,31 @@ enum Words {
     Pause(Nodes),
     Unpause(Nodes),
     Isolate(Isolate),
-    Partition(Partition),
-    Heal { nodes: Vec<String> },
+    Partition {
+        #[arg(value_name = "NODE", required = true)]
+        sides: Vec<String>,
+        #[arg(long)]
+        from: Option<String>,
+        #[arg(long)]
+        one_way: bool,
+        #[command(flatten)]
+        manner: CutArgs,
+    },
+    Delay {
+        #[arg(value_name = "NODE", required = true)]
+        words: Vec<String>,
+        #[arg(long)]
+        to: Option<String>,
+    },
+    Loss {
+        #[arg(value_name = "NODE", required = true)]
+        words: Vec<String>,
+        #[arg(long)]
+        from: Option<String>,
+    },
+    Heal {
+        nodes: Vec<String>,
+    },
 }
 
 /// Something that happens to nodes.
@@ -32,7 +58,7 @@ pub struct Event {
     pub kind: EventKind,
     /// The nodes that it happens to. An empty list means all nodes.
     pub nodes: Vec<String>,
-    /// The other side of a partition. An empty list means all other nodes.
+    /// The other side of a partition, a delay or a loss. An empty list means all other nodes.
     pub others: Vec<String>,
     cut: Option<CutOptions>,
 }
@@ -46,6 +72,10 @@ pub enum EventKind {
     Isolate,
     /// Two groups lose the connections between them.
     Partition,
+    /// Each packet for the nodes arrives so many milliseconds late.
+    Delay(u32),
+    /// The nodes lose this percentage of the packets that they receive.
+    Loss(u32),
     /// The connections of the nodes work again.
     Heal,
 }
@@ -72,8 +102,24 @@ impl Event {
             Words::Isolate(Isolate { nodes, manner }) => {
                 (EventKind::Isolate, nodes, None, Some(CutOptions::new(&manner, false)))
             }
-            Words::Partition(Partition { one, from, one_way, manner }) => {
-                (EventKind::Partition, vec![one], from, Some(CutOptions::new(&manner, one_way)))
+            Words::Partition { sides, from: None, one_way, manner } if sides.len() > 1 => {
+                if sides.iter().any(|side| side.contains(',')) {
+                    return Err("to cut off a group, write `partition a,b --from c,d`".to_owned());
+                }
+                (EventKind::Isolate, sides, None, Some(CutOptions::new(&manner, one_way)))
+            }
+            Words::Partition { sides, from, one_way, manner } => {
+                (EventKind::Partition, sides, from, Some(CutOptions::new(&manner, one_way)))
+            }
+            Words::Delay { words, to } => {
+                let wrong = |_| "`delay` needs nodes and up to 10s, as in `delay web 200ms`";
+                let (nodes, milliseconds) = Measure::Delay.take(&words, None).map_err(wrong)?;
+                (EventKind::Delay(milliseconds), nodes, to, None)
+            }
+            Words::Loss { words, from } => {
+                let wrong = |_| "`loss` needs nodes and a percentage, as in `loss web 20%`";
+                let (nodes, percent) = Measure::Loss.take(&words, None).map_err(wrong)?;
+                (EventKind::Loss(percent), nodes, from, None)
             }
             Words::Heal { nodes } => (EventKind::Heal, nodes, None, None),
         };
@@ -84,7 +130,8 @@ impl Event {
         if event.others == [names::ALL] {
             event.others.clear();
         }
-        if event.nodes == [names::ALL] && cut.is_none() {
+        let has_default_nodes = matches!(kind, EventKind::Power(_) | EventKind::Heal);
+        if event.nodes == [names::ALL] && has_default_nodes {
             event.nodes.clear();
         }
         Ok(event)
@@ -103,7 +150,13 @@ impl Event {
         stop: &Stop,
     ) -> anyhow::Result<()> {
         let ui = &Ui::new(true, true);
+        let sides = (self.nodes.as_slice(), self.others.as_slice());
+        let worsen = async |kind| {
+            degrade::worsen(engine, cluster, sides, (kind, None), (stop, ui)).await.map(drop)
+        };
         match (self.kind, self.cut) {
+            (EventKind::Delay(milliseconds), _) => worsen(Kind::Delay(milliseconds, 0)).await,
+            (EventKind::Loss(percent), _) => worsen(Kind::Loss(percent)).await,
             (EventKind::Power(change), _) => {
                 power::power(engine, cluster, &self.nodes, change, ui).await
             }
@@ -111,7 +164,6 @@ impl Event {
                 partition::isolate(engine, cluster, &self.nodes, cut, (stop, ui)).await.map(drop)
             }
             (EventKind::Partition, Some(cut)) => {
-                let sides = (self.nodes.as_slice(), self.others.as_slice());
                 partition::partition(engine, cluster, sides, cut, (stop, ui)).await.map(drop)
             }
             _ => partition::heal(engine, cluster, &self.nodes, ui).await.map(drop),

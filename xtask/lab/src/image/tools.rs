@@ -7,10 +7,11 @@ use std::path::PathBuf;
 use sha2::{Digest, Sha256};
 
 use super::files::{self, Contents};
-use super::{Given, agent, archive, sources, stamp};
+use super::{Given, agent, archive, fetch, sources, stamp};
 use crate::engine::Engine;
 use crate::paths::Exit;
 use crate::project::TOOLS_IMAGE;
+use crate::ui::Ui;
 
 /// Folders with system programs. A user's `PATH` may not include these folders.
 const FOLDERS: &str = "/usr/sbin:/sbin:/usr/bin:/bin";
@@ -29,18 +30,24 @@ const FOLDERS: &str = "/usr/sbin:/sbin:/usr/bin:/bin";
 pub async fn tools(engine: &Engine, late: bool) -> anyhow::Result<String> {
     let arch = engine.about().arch.clone();
     let given = Given::from_environment();
+    if sources::find(&given, &arch)?.busybox.is_none() {
+        fetch::programs(&Ui::new(false, true)).await?;
+    }
     let busybox = sources::find(&given, &arch)?.busybox;
-    let busybox = match busybox {
-        Some(busybox) => busybox,
-        None => return Err(sources::missing_program("busybox", &arch, "it is not in PATH")),
-    };
+    let busybox = busybox
+        .ok_or_else(|| sources::missing_program("busybox", &arch, "missing from the package"))?;
     let mut programs = vec![
         (program("nft", "nftables")?, "usr/sbin/nft"),
         (program("tc", "iproute2 (Fedora: iproute-tc)")?, "usr/sbin/tc"),
         (busybox, "bin/busybox"),
     ];
     if late && cfg!(target_os = "linux") {
-        programs.push((agent::shim().await?, "usr/sbin/netshim"));
+        // Without a clone, nothing can be built. `quorate-book` is netshim too, under that name.
+        let shim = match crate::surroundings::get().toolkit {
+            Some(_) => agent::shim().await?,
+            None => std::env::current_exe()?,
+        };
+        programs.push((shim, "usr/sbin/netshim"));
     }
     let seen: Vec<_> = programs.iter().filter_map(|(path, _)| stamp::look(path)).collect();
     let digest = Sha256::digest(serde_json::to_vec(&(&arch, seen))?);

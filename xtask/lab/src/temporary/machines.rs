@@ -281,6 +281,9 @@ impl Lab {
     /// Fails if the state of a node does not allow the event, or if a cut has no effect.
     pub fn cause(&self, event: &Event) -> anyhow::Result<()> {
         let numbered = |nodes: &[String]| -> anyhow::Result<Vec<String>> {
+            if nodes == [names::ALL] {
+                return Ok(nodes.to_vec());
+            }
             nodes.iter().map(|node| self.numbered(node)).collect()
         };
         let mut own = event.clone();

@@ -134,7 +134,7 @@ fn engine_recording_changes_only_with_its_commands() {
 $ cargo xtask cluster -q pause h1
 ```
 
-<!-- quorate: recording from=freeze id=clip caption="h1 freezes" -->
+<!-- quorate: recording from=freeze id=clip "h1 freezes" -->
 "#;
     need_engine();
     let root = tempfile::tempdir().unwrap();

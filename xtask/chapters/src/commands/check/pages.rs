@@ -3,7 +3,6 @@
 
 use serde::Serialize;
 
-use super::summary::is_of;
 use crate::commands::trial::Trial;
 use crate::document::marks::comments;
 use crate::document::{self, Action, Chapter, Making};
@@ -54,7 +53,7 @@ pub(super) fn entry(project: &Project, trial: &Trial) -> Option<PageEntry> {
     }
 
     let reached = |index: usize| {
-        if trial.drifts.iter().any(|drift| is_of(drift, &chapter.blocks[index])) {
+        if trial.drifts.iter().any(|drift| drift.is_of(&chapter.blocks[index])) {
             Reached::Failed
         } else if trial.known || trial.observed.seen.contains_key(&index) {
             Reached::Passed

@@ -31,11 +31,11 @@ impl Counts {
         let mut counts = Counts::default();
         for trial in all {
             let blocks = &trial.page.chapter.blocks;
-            let differs = |block: &Block| trial.drifts.iter().any(|drift| is_of(drift, block));
+            let differs = |block: &Block| trial.drifts.iter().any(|drift| drift.is_of(block));
             counts.total += blocks.iter().filter(|block| made_by_run(block)).count();
             counts.drifted += blocks.iter().filter(|block| differs(block)).count();
             counts.matched += matched(trial).count();
-            let of_none = |drift: &&Drift| !blocks.iter().any(|block| is_of(drift, block));
+            let of_none = |drift: &&Drift| !blocks.iter().any(|block| drift.is_of(block));
             counts.other += trial.drifts.iter().filter(of_none).count();
         }
         counts
@@ -45,7 +45,7 @@ impl Counts {
 /// The blocks that ran and passed all checks.
 fn matched(trial: &Trial) -> impl Iterator<Item = &Block> {
     let ran = trial.observed.seen.keys().map(|at| &trial.page.chapter.blocks[*at]);
-    ran.filter(|block| !trial.drifts.iter().any(|drift| is_of(drift, block)))
+    ran.filter(|block| !trial.drifts.iter().any(|drift| drift.is_of(block)))
 }
 
 /// A book has many pages without a header. Only those with commands count.
@@ -62,13 +62,6 @@ fn is_compared(block: &Block) -> Option<bool> {
 
 fn made_by_run(block: &Block) -> bool {
     !matches!(block.action, Action::Provenance)
-}
-
-/// Whether the mismatch `drift` belongs to `block`.
-pub(super) fn is_of(drift: &Drift, block: &Block) -> bool {
-    drift.at == block.at
-        || drift.label == format!("block {}", block.label())
-        || drift.label == format!("file shown at {}", block.at)
 }
 
 /// Names the chapters that have passed, but prove little.

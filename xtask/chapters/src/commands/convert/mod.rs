@@ -1,7 +1,8 @@
-//! Implements `convert`: rewrites the chapters whose options stand in braces, and migrates their
-//! records. It runs nothing, and a record that was outdated stays outdated.
+//! Implements `convert`: rewrites the pages that have options in braces or retired words, and
+//! migrates their records. It runs nothing, and a record that was outdated stays outdated.
 
 mod text;
+mod words;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -21,6 +22,8 @@ use crate::render::plain;
 
 /// The text of each file, by its path.
 type Texts = BTreeMap<String, String>;
+
+const TABLE: &str = "[preprocessor.quorate]";
 
 /// The arguments of `convert`.
 #[derive(Clone, Debug, clap::Args)]
@@ -43,7 +46,12 @@ pub fn run(args: &Args, book: &dyn Fn() -> anyhow::Result<Project>) -> anyhow::R
         let mut books = full.ancestors().filter_map(|folder| Project::at(folder).ok());
         count += match books.find(has_it) {
             Some(project) => of_book(&project.folder())?,
-            None => of_pages(&select::open_pages(std::slice::from_ref(path), None)?)?,
+            None => {
+                let mut project = select::open_pages(std::slice::from_ref(path), None)?;
+                project.allow_no_header();
+                let with_braces = of_pages(&project)?;
+                with_braces.max(words::convert(&project)?)
+            }
         };
     }
     println!("converted {}", lab::ui::counted(count, "page"));
@@ -76,8 +84,14 @@ fn pages(project: &Project) -> anyhow::Result<Vec<(String, String)>> {
     Ok(pages)
 }
 
-/// Returns the number of chapters that have changed. Writes nothing unless all can be converted.
+/// Returns the number of chapters that have changed.
 fn of_book(folder: &Path) -> anyhow::Result<usize> {
+    let with_braces = chapters_with_braces(folder)?;
+    Ok(with_braces.max(words::convert(&Project::at(folder)?)?))
+}
+
+/// Returns the number of chapters that have changed. Writes nothing unless all can be converted.
+fn chapters_with_braces(folder: &Path) -> anyhow::Result<usize> {
     let project = Project::at(folder)?;
     let old_settings = project.read(&project.inside("book.toml")).unwrap_or_default();
     let table: toml::Table = old_settings.parse()?;
@@ -148,19 +162,24 @@ fn of_book(folder: &Path) -> anyhow::Result<usize> {
 
 /// The text of `book.toml` without the keys that chose a notation.
 fn new_settings(old: &str, needs_root: bool) -> String {
-    const TABLE: &str = "[preprocessor.quorate]";
     static OLD_KEY: LazyLock<Regex> = LazyLock::new(|| {
         Regex::new(r"(?m)^(?:language *= *[12]|marks *= *\w+)\b.*\n?").expect("a constant")
     });
     let root = if needs_root { "\nroot = \"..\"" } else { "" };
-    match old.split_once(TABLE) {
-        Some((before, rest)) => {
-            let (own, after) = rest.split_at(rest.find("\n[").unwrap_or(rest.len()));
-            format!("{before}{TABLE}{root}{}{after}", OLD_KEY.replace_all(own, ""))
+    match own_table(old) {
+        Some((before, own, after)) => {
+            format!("{before}{root}{}{after}", OLD_KEY.replace_all(own, ""))
         }
         None if needs_root => format!("{old}\n{TABLE}{root}\n").trim_start().to_owned(),
         None => old.to_owned(),
     }
+}
+
+/// Divides the text of `book.toml` before and after the keys of [`TABLE`].
+fn own_table(settings: &str) -> Option<(&str, &str, &str)> {
+    let (before, rest) = settings.split_at(settings.find(TABLE)? + TABLE.len());
+    let (own, after) = rest.split_at(rest.find("\n[").unwrap_or(rest.len()));
+    Some((before, own, after))
 }
 
 /// Those built-in rules of version 1 that these records depend on, as the text of a file.
@@ -274,6 +293,25 @@ mod tests {
             assert_eq!(drifts(&project, &chapter), "");
             assert!(chapter.source.text().contains(shown), "{}", chapter.source.text());
         }
+    }
+
+    #[test]
+    fn book_with_retired_words_keeps_its_record() {
+        let parent = tempfile::tempdir().unwrap();
+        let stored = lab::paths::root().join("xtask/tests/books/stored/version-3");
+        let mut copy = std::process::Command::new("cp");
+        assert!(copy.arg("-r").arg(stored).arg(parent.path()).status().unwrap().success());
+
+        let folder = parent.path().join("version-3");
+        let read = || {
+            let project = Project::at(&folder).unwrap();
+            let chapter = documents::all(&project).unwrap().remove(0).chapter;
+            assert_eq!(drifts(&project, &chapter), "");
+            crate::document::doubts::of(&chapter).len()
+        };
+        assert_eq!(read(), 1);
+        assert_eq!((of_book(&folder).unwrap(), of_book(&folder).unwrap()), (1, 0));
+        assert_eq!(read(), 0);
     }
 
     #[test]

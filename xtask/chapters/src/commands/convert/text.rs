@@ -59,11 +59,9 @@ struct Words(Vec<String>);
 
 impl Words {
     fn of(code: &Part) -> Words {
-        static WORD: LazyLock<Regex> =
-            LazyLock::new(|| Regex::new(r#"(?:[^\s"']|"[^"]*"|'[^']*')+"#).expect("a constant"));
         let inner = code.info.split_once('{').filter(|_| braces::has_old_key(code));
         let inner = inner.map_or("", |(_, inner)| inner.trim_suffix('}'));
-        Words(WORD.find_iter(inner).map(|word| word.as_str().to_owned()).collect())
+        Words(attributes::as_written(inner).map(|word| word.as_str().to_owned()).collect())
     }
 
     fn position(&self, key: &str) -> Option<usize> {
@@ -133,11 +131,7 @@ impl Old {
 
     /// Whether it has marks in comments, which no chapter had.
     pub(super) fn has_marks(&self) -> bool {
-        let lines = &self.source.lines;
-        let fences = Vec::from_iter(Part::fences(lines).map(|code| code.span.0..code.span.1));
-        let free = (0..lines.len()).filter(|line| fences.iter().all(|code| !code.contains(line)));
-        let mut texts = free.filter_map(|line| marks::own_text(&Part::comment(lines, line)?.0));
-        texts.any(|text| marks::is_mark(&text))
+        marks::own_comments(&self.source).iter().any(|(_, text)| marks::is_mark(text))
     }
 
     pub(super) fn header(&self) -> Option<toml::Table> {

@@ -54,10 +54,6 @@ pub(super) fn keys(page: &Page<'_>, machines: &Machines, marks: &[Proposal]) -> 
     }
     if has_systemd {
         set("systemd", true.into());
-        set("command_timeout", "60s".into());
-    }
-    if has_systemd || marks.len() > 10 {
-        set("timeout", "10m".into());
     }
     if !machines.hosts.is_empty() {
         set("hosts", machines.hosts.clone().into());

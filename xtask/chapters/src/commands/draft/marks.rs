@@ -3,7 +3,7 @@
 //!
 //! | The page has | The draft writes |
 //! |---|---|
-//! | a prompt, a comment or an instruction that names a machine | `node` or `split` |
+//! | a prompt, a comment or an instruction that names a machine | `node`, unless the block names it |
 //! | "Create", "Add to" or "Change" with one path | `file`, with `append` or `replace` |
 //! | `apt install`, or a well-known program | `packages` in the header |
 //! | commands in a block that is no shell block | `run` |
@@ -30,7 +30,7 @@ use crate::document::syntax::{self, Command};
 use crate::document::values::placeholders;
 use crate::document::{Role, Step, attributes};
 
-const SKIP: &str = "skip reason=\"...\"";
+const SKIP: &str = "skip \"REASON\"";
 const POSTGRES: &str = "user=postgres into='psql -v ON_ERROR_STOP=1'";
 const MYSQL: &str = "into=mysql";
 
@@ -58,7 +58,7 @@ impl Proposal {
     }
 
     fn skip(reason: &str) -> Proposal {
-        Proposal::of(format!("skip reason=\"{reason}\""))
+        Proposal::of(format!("skip \"{reason}\""))
     }
 
     fn ask(text: &str, choices: Vec<String>) -> Proposal {
@@ -95,7 +95,7 @@ impl Proposal {
             Some(guess) => format!("{} ({guess})", question.text),
             None => question.text.clone(),
         };
-        Some(format!("skip reason={}", comments::quoted(&reason)))
+        Some(format!("skip {}", comments::quoted(&reason)))
     }
 
     /// Keeps a block from running, although a check would run it without a mark.
@@ -402,11 +402,16 @@ impl Author<'_> {
             proposal.mark = None;
         }
 
+        if steps.iter().any(asks_for_password) {
+            let choices = vec![format!("{mark} answers=FIRST,SECOND"), SKIP.to_owned()];
+            proposal = proposal.asking("what does a reader type at its prompts?", choices);
+        }
+
         let starts_job = steps.iter().any(|step| Command::of(&step.command).has_job());
         let follows_server =
             std::mem::replace(&mut self.has_new_server, server.is_some() || starts_job);
         if follows_server && !self.has_new_server {
-            let choices = vec![format!("{mark} eventually=20s"), format!("{mark} wait=20s")];
+            let choices = vec![format!("{mark} eventually")];
             proposal = proposal.asking("must this block wait for the server?", choices);
         }
         self.with_doubts(code, steps, proposal)
@@ -425,7 +430,7 @@ impl Author<'_> {
         let is_place = |comment: &&str| self.machines.place_in_comment(comment).is_some();
         if let Some(last) = code.comments().into_iter().rfind(is_place) {
             self.place = self.machines.place_in_comment(last);
-            return unplaced("run split");
+            return unplaced("run");
         }
         let prompts = steps.iter().filter_map(|step| NamedPrompt::of(code.line(step.line)?));
         let nodes = Vec::from_iter(prompts.map(|prompt| self.machines.called(prompt.host)));
@@ -554,13 +559,20 @@ fn has_client_prompt(code: &Code) -> bool {
     firsts.any(|word| word.len() > 1 && (word.ends_with('>') || word.ends_with("=#")))
 }
 
-fn reason_to_skip(steps: &[Step]) -> Option<&'static str> {
-    static SYNOPSIS: LazyLock<Regex> =
-        LazyLock::new(|| regex(r#"^[^'"\#]* \[(?:--?\w|[A-Z]{3}|options?|flags)"#));
+/// Whether a command asks for a password, as its output shows or as its program is known to do.
+fn asks_for_password(step: &Step) -> bool {
     static QUESTION: LazyLock<Regex> = LazyLock::new(|| {
         let sentence = r"(?:enter|new|retype)\b.*pass(?:word| ?phrase).*:";
         regex(&format!(r"(?i)^(?:{sentence}|(?:\S+ )?password(?: for \S+)?:[\s*]*$)"))
     });
+    let is_known = |words: &[String]| programs::kind(words) == Kind::Password;
+    step.expected.iter().any(|line| QUESTION.is_match(line))
+        || (step.role == Role::Command && Command::of(&step.command).calls().any(is_known))
+}
+
+fn reason_to_skip(steps: &[Step]) -> Option<&'static str> {
+    static SYNOPSIS: LazyLock<Regex> =
+        LazyLock::new(|| regex(r#"^[^'"\#]* \[(?:--?\w|[A-Z]{3}|options?|flags)"#));
     if steps.iter().any(|step| step.role == Role::Command && SYNOPSIS.is_match(&step.command)) {
         return Some("it only shows the syntax");
     }
@@ -568,21 +580,14 @@ fn reason_to_skip(steps: &[Step]) -> Option<&'static str> {
     let alone = steps.iter().filter(|step| step.role == Role::Command);
     let commands = Vec::from_iter(alone.map(|step| Command::of(&step.command)));
     let kinds = Vec::from_iter(commands.iter().flat_map(Command::calls).map(programs::kind));
-    let mut printed = steps.iter().flat_map(|step| &step.expected);
     let is_interactive = kinds.contains(&Kind::Interactive)
-        || commands.iter().any(|command| command.login().is_some())
-        || printed.any(|line| QUESTION.is_match(line));
-    let only_apt = kinds.iter().all(|kind| matches!(kind, Kind::Install | Kind::Update));
+        || commands.iter().any(|command| command.login().is_some());
 
     if kinds.contains(&Kind::Foreign) {
         Some("it is not for Debian")
     } else if kinds.contains(&Kind::Containers) {
         Some("it needs containers or virtual machines")
     } else if kinds.contains(&Kind::Download) {
-        Some("it needs the internet")
-    } else if only_apt && kinds.contains(&Kind::Install) {
-        Some("the header installs the packages")
-    } else if only_apt && kinds.contains(&Kind::Update) {
         Some("it needs the internet")
     } else if is_interactive {
         Some("it is interactive")

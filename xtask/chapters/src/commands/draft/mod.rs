@@ -259,8 +259,7 @@ impl Draft<'_> {
 
 /// One line of TOML for each key, the most important ones first.
 fn key_lines(keys: &toml::Table) -> Vec<String> {
-    const ORDER: &str =
-        "nodes packages programs systemd ssh net_admin command_timeout timeout hosts values";
+    const ORDER: &str = "nodes packages programs systemd ssh net_admin hosts values";
     ORDER.split(' ').filter_map(|key| Some(format!("{key} = {}", inline(keys.get(key)?)))).collect()
 }
 

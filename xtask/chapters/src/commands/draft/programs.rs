@@ -2,7 +2,7 @@
 
 use crate::document::Step;
 use crate::document::marks::editors;
-use crate::document::syntax::{Command, program};
+use crate::document::syntax::{self, Command, program};
 
 /// Packages of Debian, each with the programs that tutorials start.
 const PACKAGES: [(&str, &str); 43] = [
@@ -60,7 +60,7 @@ const RETURNING: &str = "-h --help -V --version -d --daemon --daemonize -detache
 const FOREIGN: &str = "apk brew choco dnf pacman rpm snap winget yum zypper";
 const CONTAINERS: &str = "docker docker-compose helm incus kubectl lxc multipass podman vagrant";
 /// These programs wait for keys.
-const EDITORS: &str = "cfdisk editor emacs htop less more mysql_secure_installation nano nmtui \
+const EDITORS: &str = "cfdisk editor emacs htop less more nano nmtui \
     nvim top vi vim visudo watch";
 /// A line that starts with one of these programs is a command, unless its shape says otherwise.
 const COMMON: &str = "addgroup adduser apt apt-cache apt-get awk bash blkid cargo cat cd chgrp \
@@ -78,8 +78,6 @@ pub(super) fn has(list: &str, word: &str) -> bool {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Install,
-    /// It fetches the lists or the updates of packages.
-    Update,
     /// It needs another system than Debian.
     Foreign,
     Containers,
@@ -87,6 +85,8 @@ pub(super) enum Kind {
     /// It shuts the machine down.
     Power,
     Interactive,
+    /// It asks for a password, and then goes on by itself.
+    Password,
     Server,
     Other,
 }
@@ -109,8 +109,6 @@ pub(super) fn kind(words: &[String]) -> Kind {
 
     if is_apt && has_argument("install") {
         Kind::Install
-    } else if is_apt && has_argument("update upgrade dist-upgrade full-upgrade") {
-        Kind::Update
     } else if has(FOREIGN, name) {
         Kind::Foreign
     } else if has(CONTAINERS, name) {
@@ -123,13 +121,16 @@ pub(super) fn kind(words: &[String]) -> Kind {
     } else if editors::edited_file(words).is_some()
         || (has(EDITORS, name) && !has_argument("-b -c --version"))
         || (has("mysql mariadb psql redis-cli python3 sqlite3", name) && arguments.is_empty())
-        || (has("mysql mariadb", name) && has_argument("-p"))
-        || (name == "passwd" && !first.starts_with('-'))
         || (name == "dpkg-reconfigure" && !has_argument("-f -fnoninteractive"))
         || (name == "crontab" && has_argument("-e"))
         || (name == "systemctl" && first == "edit")
     {
         Kind::Interactive
+    } else if (has("mysql mariadb", name) && has_argument("-p"))
+        || (has("passwd kinit kpasswd krb5_newrealm", name) && !first.starts_with('-'))
+        || name == "mysql_secure_installation"
+    {
+        Kind::Password
     } else if has("reboot poweroff shutdown", name) || (name == "systemctl" && first == "reboot") {
         Kind::Power
     } else if serves && !returns {
@@ -149,10 +150,9 @@ fn is_public_address(word: &str) -> bool {
 
 /// The packages that a call installs with apt, or the one that has its program.
 pub(super) fn packages(words: &[String]) -> Vec<&str> {
-    let (name, arguments) = program(words);
+    let (name, _) = program(words);
     if has("apt apt-get aptitude", name) {
-        let names = arguments.iter().skip_while(|it| *it != "install").skip(1);
-        return names.filter(|it| lab::package_name(it).is_ok()).map(String::as_str).collect();
+        return syntax::installed_packages(words).collect();
     }
     // A program in the current directory is the reader's own build.
     let is_own = words.iter().any(|word| word.strip_prefix("./") == Some(name));

@@ -56,20 +56,20 @@ fn draft_follows_prompts_comments_and_instructions() {
         (
             "```console|root@web:~# apt install -y nginx|```|```|root@db.test:~# psql -l|```",
             r#"nodes = ["web", "db"] packages = ["nginx", "postgresql"] hosts = {
-            "db.test" = "db" }; skip reason="the header installs the packages"; run;"#,
+            "db.test" = "db" }; run;"#,
         ),
         (
             "On each node, run:|```sh|etcd --peer <node2-ip>|```|Then, on node 1:|```sh|a|```",
             r#"nodes = ["node1", "node2"] packages = ["etcd-server"] values = {
             "<node2-ip>" = "${node2.address}" }; run node=all bg=etcd-1;
-            skip reason="must this block wait for the server? (run node=node1)";"#,
+            skip "must this block wait for the server? (run node=node1)";"#,
         ),
         (
             "```|up: [mq@node2,mq@node1] 2001:db8::1|```|```sh|# on mq2|a|```|```sh|# on mq1|b|```",
             r#"nodes = ["mq1", "mq2"];
-            skip reason="what should a check do with this block?"; run split; run split;"#,
+            skip "what should a check do with this block?";"#,
         ),
-        ("```sh|# on web|a|# on db|b|# on error|c|```", r#"nodes = ["web", "db"]; run split;"#),
+        ("```sh|# on web|a|# on db|b|# on error|c|```", r#"nodes = ["web", "db"];"#),
         (
             "On the primary (10.0.0.5):||    # ls a||On the standby, add to `/etc/a`:|```|b|```",
             r#"nodes = ["primary", "standby"], hosts = { "10.0.0.5" = "primary" };
@@ -78,7 +78,7 @@ fn draft_follows_prompts_comments_and_instructions() {
         (
             "On db1:|```sh|a|```|The shop now runs on db2.|```|ls|```",
             r#"nodes = ["db1", "db2"]; run node=db1;
-            skip reason="which node is this block for?";"#,
+            skip "which node is this block for?";"#,
         ),
     ] {
         assert_eq!(comments(text), Vec::from_iter(expected.split_whitespace()).join(" "));
@@ -91,17 +91,14 @@ fn draft_finds_sessions_and_outputs() {
         ("Start `calc -q`.|```|calc> 1|1|```", "run into='calc -q' prompt='calc> ';"),
         ("```sh|$ calc|calc> 1|```|```|calc> 2|```", "run prompt='calc> '; run prompt='calc> ';"),
         ("```command|sudo mkdir /a|```", "run;"),
-        (
-            "Edit the file `/etc/a`:|```command|sudo nano /etc/a|```",
-            "skip reason=\"it is interactive\";",
-        ),
+        ("Edit the file `/etc/a`:|```command|sudo nano /etc/a|```", "skip \"it is interactive\";"),
         ("```sh|shop list|```|It prints:|```|tea|```|```|ls tea|```", "output; run;"),
-        ("```sh|shop [OPTIONS]|```", "skip reason=\"it only shows the syntax\";"),
-        ("```sh|curl -O https://get.shop.io/a|```", "skip reason=\"it needs the internet\";"),
-        ("```sh|sudo dnf install shop|```", "skip reason=\"it is not for Debian\";"),
+        ("```sh|shop [OPTIONS]|```", "skip \"it only shows the syntax\";"),
+        ("```sh|curl -O https://get.shop.io/a|```", "skip \"it needs the internet\";"),
+        ("```sh|sudo dnf install shop|```", "skip \"it is not for Debian\";"),
         ("```sh|shop join a|shop members|```", ""),
         ("```mysql|use a|```|```mysql|b;|```", "run into=mysql session; run into=mysql session;"),
-        ("```sh|vim /etc/a|shop reload|```", "skip reason=\"it is interactive\";"),
+        ("```sh|vim /etc/a|shop reload|```", "skip \"it is interactive\";"),
         ("Check the files on the data2 volume:|```sh|a|```", ""),
         ("On all my servers, like host2:|```sh|a|```", ""),
     ] {
@@ -127,7 +124,7 @@ fn block_is_saved_only_where_and_how_the_page_says() {
         ("Add to `a.conf`:|```|b|```", ""),
         ("Add to `/etc/c/*`:|```ini|d|```", ""),
     ] {
-        let question = "skip reason=\"what should a check do with this block?\";";
+        let question = "skip \"what should a check do with this block?\";";
         assert_eq!(marks_for_one_node(text).replace(question, ""), expected, "{text}");
     }
 }
@@ -147,7 +144,7 @@ fn configuration_never_runs_as_a_command() {
     ] {
         for language in ["", "bash"] {
             let marks = marks_for_one_node(&format!("```{language}|{body}|```"));
-            assert_eq!(marks, "skip reason=\"what should a check do with this block?\";", "{body}");
+            assert_eq!(marks, "skip \"what should a check do with this block?\";", "{body}");
         }
     }
     let marks = marks_for_one_node("It needs these lines:|```bash|bind 0.0.0.0|```");
@@ -174,7 +171,7 @@ fn other_blocks_are_listed_with_the_marks_to_choose_from() {
         ("```sh|a|```|See `/etc/a`:|```|b c|```", "p.md:5: `b c`: what|file to=/etc/a [append"),
         ("On db1:|```sh|a|```|# Later|Ask db2:|```|ls|```", "which node|run node=db1|db2|all"),
         ("```sh|a|```|```sql|b;|```", "which client|run into=mysql"),
-        ("```sh|etcd|```|```sh|etcdctl get a|```", "wait|run eventually=20s"),
+        ("```sh|etcd|```|```sh|etcdctl get a|```", "wait|run eventually"),
         ("```sh|a <token>|```", "what is <token>|values ="),
         ("```sh|a|# => 1|```", "not compared"),
         ("```sh|a@web:~$ a|a@db:~$ a|```|```sh|a@localhost:~$ b|```", "`b`: which node"),
@@ -189,12 +186,12 @@ fn other_blocks_are_listed_with_the_marks_to_choose_from() {
 fn open_question_keeps_its_block_from_running() {
     let start = "On db1:|```sh|true|```|On db2:|```sh|true|```|# Later|";
     for (text, expected) in [
-        ("```sh|rm -rf /srv/db|```", r#"skip reason="which node is this block for?";"#),
+        ("```sh|rm -rf /srv/db|```", r#"skip "which node is this block for?";"#),
         ("```sh|ssh db1 true|```", "ssh = true"),
         ("```sh|export A=1|```|On db1:|```sh|b ${A}|```", "the block that sets A run?"),
         ("On db1:|```sh|a 10.0.0.7|b 10.0.0.8|```", "have 10.0.0.7 or 10.0.0.8?"),
         ("```mysql|b;|```", r#"for? (run into=mysql)";"#),
-        ("On db2:|```sh|a <token>|```", r#"skip reason="what is token? (run node=db2)";"#),
+        ("On db2:|```sh|a <token>|```", r#"skip "what is token? (run node=db2)";"#),
         ("```sh|a|```|It prints:|```|b|```", r#"before this one run? (output)";"#),
     ] {
         let text = format!("{start}{text}");
@@ -218,7 +215,7 @@ fn every_block_gets_a_mark_or_its_question() {
         ("Add to `/etc/a`:|```|peer PEER_IP|```", "what is PEER_IP? (file to=/etc/a append)"),
     ] {
         let marks = marks_for_one_node(text);
-        assert!(marks.starts_with(&format!("skip reason=\"{question}")), "{text}: {marks}");
+        assert!(marks.starts_with(&format!("skip \"{question}")), "{text}: {marks}");
     }
     assert_eq!(marks_for_one_node("```sh|MY_IP=a|shop --bind_ip $MY_IP '{{ my_ip }}'|```"), "");
 }
@@ -246,7 +243,7 @@ fn adding_a_floating_address_is_no_open_question() {
 #[test]
 fn mark_that_the_checker_rejects_is_withdrawn() {
     let prompts = "```console|a@web:~$ ls|```|```console|a@db:~$ ls|a@all:~$ ls|```";
-    assert!(comments(prompts).contains("skip reason=\"the prompt names all; add that name"));
+    assert!(comments(prompts).contains("skip \"the prompt names all; add that name"));
     assert!(questions(prompts).contains("the prompt names `all`"));
 
     let unclosed = "```sh|a|```|```sh|b";

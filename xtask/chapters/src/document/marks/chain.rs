@@ -6,7 +6,7 @@ use super::NO_HEADER;
 use super::shared::Shared;
 use crate::document::markup::Part;
 use crate::document::source::{self, Read};
-use crate::document::{At, Header, Problem, Rules, Source, header};
+use crate::document::{At, Header, Problem, Rules, Source, header, retired};
 
 /// The most pages that may run before one.
 const EARLIER_MAX: usize = 16;
@@ -26,6 +26,8 @@ pub(super) struct Chain {
     /// The script of the shared settings.
     pub(super) setup: Option<Part>,
     pub(super) rules: Rules,
+    /// The files with shared settings.
+    pub(super) settings_files: Vec<String>,
 }
 
 /// The keys of a header, and where it stands.
@@ -42,9 +44,10 @@ pub(super) fn load(
     let mut source = Source::of(path, text);
     let shared = Shared::of(place, read)?;
     let rules = shared.rules.clone();
+    let settings_files = shared.files.clone();
     let Some(keys) = keys_of(&source)? else {
         let links = vec![Link { lines: 0..source.lines.len(), header: None }];
-        return Ok(Chain { source, links, setup: None, rules });
+        return Ok(Chain { source, links, setup: None, rules, settings_files });
     };
     let mut pages = vec![(0..source.lines.len(), keys)];
     while let Some((_, (table, at))) = pages.last_mut()
@@ -73,17 +76,12 @@ pub(super) fn load(
     }
 
     let mut links = Vec::new();
-    let mut time = std::time::Duration::ZERO;
     for (lines, (own, at)) in pages.into_iter().rev() {
-        keys.remove("timeout");
-        keys.extend(shared.keys.get("timeout").map(|limit| ("timeout".to_owned(), limit.clone())));
         inherit(&mut keys, own, &relative(path, &at.file));
-        let header = header::of_table(&keys, &at)?;
-        time += header.timeout;
-        links.push(Link { lines, header: Some(Header { timeout: time, ..header }) });
+        links.push(Link { lines, header: Some(header::of_table(&keys, &at)?) });
     }
     let setup = shared.append_setup(&mut source);
-    Ok(Chain { source, links, setup, rules })
+    Ok(Chain { source, links, setup, rules, settings_files })
 }
 
 /// The path of `other`, seen from the directory of `page`.
@@ -96,7 +94,7 @@ pub(crate) fn relative(page: &str, other: &str) -> String {
 
 /// Adds the keys of a page to those of the pages before it. Its files start beside `page`.
 pub(super) fn inherit(keys: &mut toml::Table, own: toml::Table, page: &str) {
-    for (key, mut value) in own {
+    for (key, mut value) in retired::current_keys(&own) {
         for item in value.as_array_mut().into_iter().flatten() {
             let is_file = |name: &&str| key == "programs" || name.ends_with(".deb");
             if let Some(name) = item.as_str().filter(is_file).filter(|_| page.contains('/')) {
@@ -126,21 +124,9 @@ pub(crate) fn keys_of(source: &Source) -> Result<Option<Keys>, Vec<Problem>> {
     if let Some(problem) = crate::document::braces::refusal(source) {
         return Err(vec![problem]);
     }
-    let mut line = super::after_front_matter(&source.lines);
-    while line < source.lines.len() {
-        if let Some(code) = Part::fence(&source.lines, line) {
-            line = code.span.1;
-        } else if let Some((comment, is_alone)) = Part::comment(&source.lines, line) {
-            if let Some(keys) = super::own_text(&comment).filter(|_| is_alone) {
-                if super::is_mark(&keys) || !comment.is_closed {
-                    return Ok(None);
-                }
-                let at = source.at(line);
-                return Ok(Some((header::keys_of_page(&keys, &at)?, at)));
-            }
-            line = comment.span.1;
-        }
-        line += 1;
-    }
-    Ok(None)
+    let first = super::own_comments(source).into_iter().next();
+    let header = first.filter(|(comment, text)| comment.is_closed && !super::is_mark(text));
+    let Some((comment, keys)) = header else { return Ok(None) };
+    let at = source.at(comment.span.0);
+    Ok(Some((header::keys_of_page(&keys, &at)?, at)))
 }

@@ -28,26 +28,25 @@ use super::syntax::{Command, Login};
 use super::{
     Action, At, Block, Chapter, Finding, Header, Layout, Made, Making, Match, Mode, Need,
     ONLY_PLAIN, Pattern, Place, Problem, Reader, Role, Rules, Source, Step, digest, header,
-    sequence,
+    retired, sequence,
 };
 
 /// Each mark with its words. Those from `topology` on, and the word `host`, need quorate's nodes.
 pub(crate) const MARKS: [(&str, &str); 16] = [
     (
         "run",
-        "node exit eventually every timeout match stderr capture bg prompt vary user split into \
-         lenient http wait session tty id hide host",
+        "node exit eventually timeout match stderr capture bg prompt answers user into lenient \
+         session tty id hide host",
     ),
-    ("output", "match vary"),
-    ("expect", "match vary"),
-    ("file", "file to node mode owner append replace lines hide id"),
+    ("output", "match"),
+    ("expect", "match"),
+    ("file", "file to node mode user append replace lines hide id"),
     ("picture", "node caption id"),
     ("provenance", ""),
     ("skip", "reason id"),
     (
         "setup",
-        "node exit eventually every timeout match stderr capture bg vary user lenient http wait \
-         tty id host",
+        "node exit eventually timeout match stderr capture bg answers user lenient tty id host",
     ),
     ("event", "event"),
     ("stop", "stop signal exit timeout match node capture lenient id hide"),
@@ -79,7 +78,8 @@ pub(crate) fn read_as(
     text: &str,
     read: Read<'_>,
 ) -> Result<Chapter, Vec<Problem>> {
-    let chain::Chain { source, links, setup, rules } = chain::load(path, place, text, read)?;
+    let chain::Chain { source, links, setup, rules, settings_files } =
+        chain::load(path, place, text, read)?;
     let mut page = Page {
         source: &source,
         rules: &rules,
@@ -126,26 +126,46 @@ pub(crate) fn read_as(
     for block in &blocks {
         match &block.action {
             Action::Recording(clip) => problems.extend(clip.blocks(&blocks, block).err()),
-            Action::Event { event, .. }
-                if !matches!(event.kind, lab::EventKind::Power(_))
-                    && !header.needs.contains(&Need::Partition) =>
-            {
-                header.needs.push(Need::Partition);
+            Action::Event { event, .. } => {
+                let need = Need::of_event(event.kind);
+                header.needs.extend(need.filter(|need| !header.needs.contains(need)));
             }
             _ => {}
         }
+    }
+    if let Some(machines) = &mut header.machines {
+        // A hidden `apt install` only says that the test needs the package, on any node.
+        let shown = blocks.iter().filter(|block| !block.hide);
+        let installed = shown.flat_map(Block::installed_packages);
+        machines.offered = installed.filter(|name| machines.packages.contains(name)).collect();
     }
     if !problems.is_empty() {
         problems.sort_by(|a, b| a.at.cmp(&b.at));
         return Err(problems);
     }
     let name = path.to_owned();
-    Ok(Chapter { name, header, source, blocks, skipped, rules, is_recorded: false })
+    Ok(Chapter { name, header, source, blocks, skipped, rules, settings_files, is_recorded: false })
 }
 
 /// The text of a header or a mark.
 pub(crate) fn own_text(comment: &Part) -> Option<String> {
     comment.text().trim_start_matches(' ').strip_prefix("quorate:").map(str::to_owned)
+}
+
+/// The header and the marks in the first file of a source, each with its text.
+pub(crate) fn own_comments(source: &Source) -> Vec<(Part, String)> {
+    let mut found = Vec::new();
+    let mut line = after_front_matter(&source.lines);
+    while line < source.lines.len() && source.at(line).file == source.at(0).file {
+        if let Some(code) = Part::fence(&source.lines, line) {
+            line = code.span.1;
+        } else if let Some((comment, is_alone)) = Part::comment(&source.lines, line) {
+            line = comment.span.1;
+            found.extend(own_text(&comment).filter(|_| is_alone).map(|text| (comment, text)));
+        }
+        line += 1;
+    }
+    found
 }
 
 pub(crate) fn is_mark(text: &str) -> bool {
@@ -388,7 +408,7 @@ impl Page<'_> {
     }
 
     fn unmarked(&mut self, code: &Part, at: &At) -> Result<(), Vec<Problem>> {
-        const CHOICE: &str = "mark it with `run`, or with `skip reason=\"...\"`";
+        const CHOICE: &str = "mark it with `run`, or with `skip \"REASON\"`";
         let words = Words::parse("", "", at)?;
         let is_include =
             |line: &String| line.trim().starts_with("--8<--") || includes::target(line).is_some();
@@ -539,19 +559,18 @@ impl Page<'_> {
         if dialogue.is_some() {
             words.check_dialogue()?;
         }
-        let divider = match words.take("split") {
-            Some(_) if places::comments(code, &steps, &self.header, true).is_empty() => {
-                return Err(one(
-                    &words.at,
-                    "`split` needs a comment like `# on NODE` in the block",
-                ));
-            }
-            Some(_) => Divider::Comments,
-            None if matches!(prompt, Prompt::Named(_)) && !words.values.contains_key("node") => {
-                Divider::Prompts
-            }
-            None => Divider::Nothing,
+        let names_no_node = !words.values.contains_key("node");
+        let has_places = !places::comments(code, &steps, &self.header, false).is_empty();
+        let divider = if words.take("split").is_some() {
+            Divider::Sentences
+        } else if names_no_node && matches!(prompt, Prompt::Named(_)) {
+            Divider::Prompts
+        } else if names_no_node && has_places && self.header.names.len() > 1 {
+            Divider::Comments
+        } else {
+            Divider::Nothing
         };
+        page.is_split = divider == Divider::Sentences;
         page.has_prompts = !matches!(prompt, Prompt::None);
         page.is_plain_transcript = code.frame.body.first().is_some_and(|it| it.starts_with("$ "))
             && (dialogue.is_none() && page.user.is_none() && divider == Divider::Nothing)
@@ -593,7 +612,9 @@ impl Page<'_> {
         let earlier = sessions::with_prompt(&self.blocks, prompt)?;
         let session = &earlier.console()?.page;
 
-        words.values.entry("node".to_owned()).or_insert(Some(earlier.place_name()));
+        if let Place::Nodes(nodes) = &earlier.place {
+            words.values.entry("node".to_owned()).or_insert(Some(nodes.join(",")));
+        }
         if page.user.is_none() {
             page.user.clone_from(&session.user);
             page.is_user_optional = session.is_user_optional;
@@ -609,8 +630,8 @@ impl Page<'_> {
         command: &str,
         mut page: InPage,
     ) -> Result<(), Vec<Problem>> {
-        if command.trim().is_empty() || words.values.contains_key("split") {
-            return Err(one(&words.at, "`into` needs a command, and no `split`"));
+        if command.trim().is_empty() {
+            return Err(one(&words.at, "`into` needs a command"));
         }
         if words.values.contains_key("session") {
             return self.add_to_session(words, code, command, page);
@@ -738,8 +759,8 @@ impl Page<'_> {
         }
     }
 
-    /// Adds a block for each share. `exit`, `capture` and `id` belong to the last one, and `bg` to
-    /// the last one of each node.
+    /// Adds a block for each share. `exit`, `capture`, `answers` and `id` belong to the last one,
+    /// and `bg` to the last one of each node.
     fn add_shares(
         &mut self,
         words: &Words,
@@ -759,7 +780,9 @@ impl Page<'_> {
                 words = words.with("node", Some(&nodes.join(",")));
             }
             if !shares.is_empty() {
-                words.values.retain(|key, _| !["exit", "capture", "id"].contains(&key.as_str()));
+                words
+                    .values
+                    .retain(|key, _| !["exit", "capture", "answers", "id"].contains(&key.as_str()));
             }
             if shares.iter().any(|later| later.nodes.iter().any(|it| nodes.contains(it))) {
                 words.values.remove("bg");
@@ -796,7 +819,7 @@ impl Page<'_> {
             header: &self.header,
             rules: self.rules,
             at: &words.at,
-            words: words.values.clone(),
+            words: retired::current_options(&words.values),
             open: code.span.0,
             close: code.span.1,
             frame: code.frame.clone(),
@@ -896,13 +919,13 @@ impl Page<'_> {
 fn finish(source: &Source, block: &mut Block) -> Vec<Problem> {
     let mut problems = Vec::new();
     let Action::Console(console) = &mut block.action else { return problems };
-    let has_one_node = matches!(&block.place, Place::Nodes(nodes) if nodes.len() == 1);
+    let has_one_node = block.place == Place::Survivor
+        || matches!(&block.place, Place::Nodes(nodes) if nodes.len() == 1);
     if !has_one_node && console.page.prompt.is_some() {
         problems.extend(one(&block.at, "`prompt` needs exactly one node"));
     }
-    console.page.vary.iter().for_each(|regex| block.rules.vary(regex.clone()));
     for line in console.steps.iter_mut().flat_map(|step| &mut step.expected) {
-        *line = block.rules.masked(line);
+        *line = block.rules.masked(&retired::mark_varying(line, &console.page.vary));
     }
     if let Err(pattern) = patterns::apply(console, &block.rules) {
         let at = source.at(console.page.expectation.map_or(block.span.0, |(first, _)| first));
@@ -918,6 +941,9 @@ fn finish(source: &Source, block: &mut Block) -> Vec<Problem> {
         step.is_checked |= must_be_silent;
         parts.push(format!("$ {}", step.command));
         parts.extend(step.expected.iter().map(|line| patterns::without_widths(line)));
+        if !console.page.vary.is_empty() {
+            retired::ignore_varying(&mut step.expected);
+        }
         if let Err((line, why)) = Pattern::parse(&step.expected) {
             problems.extend(one(&source.at(step.line_of(line)), why));
         }

@@ -119,6 +119,24 @@ pub(crate) fn edits(chapter: &Chapter, block: &Block, mut steps: Vec<Vec<Row>>) 
     edits
 }
 
+/// The edits after which the text of a block states all patterns that its steps have.
+pub(crate) fn edits_for_own_patterns(chapter: &Chapter, block: &Block) -> Vec<Edit> {
+    let Some(console) = block.console() else { return Vec::new() };
+    let Some(hidden) = console.steps.last().filter(|step| step.layout != Layout::Visible) else {
+        let steps = console.steps.iter().map(|step| rows(chapter, block, step));
+        return edits(chapter, block, steps.collect());
+    };
+
+    let Some((first, last)) = console.page.expectation else { return Vec::new() };
+    let how = ["", "match=subset", "match=unordered", "match=json"][console.how as usize];
+    let (words, lines) = (how.to_owned(), hidden.expected.clone());
+    let comment = Expectation { words, lines, layout: hidden.layout };
+    let at = chapter.source.at(first);
+    let margin = crate::document::markup::margin(&chapter.source.lines[first]).0;
+    let lines = comment.written(&at.file, margin, chapter.is_recorded);
+    vec![Edit { at, remove: last - first + 1, lines }]
+}
+
 fn needs_pattern(row: &Row, rules: &Rules) -> bool {
     row.shown != row.pattern
         && without_widths(&rules.masked(&row.shown)) != without_widths(&row.pattern)

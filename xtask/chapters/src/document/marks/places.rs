@@ -21,7 +21,10 @@ pub(super) struct Share {
 pub(super) enum Divider {
     Nothing,
     Prompts,
+    /// Those like `# on db`.
     Comments,
+    /// Also those like `# Start Redis on db`, for the retired word `split`.
+    Sentences,
 }
 
 /// Divides the steps of a block. An error has the index of its line.
@@ -32,11 +35,12 @@ pub(super) fn divide(
     divider: Divider,
 ) -> Result<Vec<Share>, (usize, String)> {
     let mut shares: Vec<Share> = Vec::new();
-    let mut comments = comments(code, &steps, header, true).into_iter().peekable();
+    let mut comments =
+        comments(code, &steps, header, divider == Divider::Sentences).into_iter().peekable();
     let (mut nodes, mut user) = (Vec::new(), None);
     for step in steps {
         while let Some((_, named)) = comments.next_if(|(line, _)| *line < step.line) {
-            if divider == Divider::Comments {
+            if matches!(divider, Divider::Comments | Divider::Sentences) {
                 nodes = named;
             }
         }
@@ -79,16 +83,16 @@ pub(super) fn ignored_comment(
         comments(code, steps, header, false).into_iter().find(|it| is_other(&it.1))?;
     let (named, nodes) = (named.join(", "), nodes.join(", "));
     let text = format!("the comment names {named}, but the commands run on {nodes}");
-    Some(Finding::new(line, text, "to divide the block at such comments, mark it with `run split`"))
+    Some(Finding::new(line, text, "to divide the block at such comments, remove its `node=`"))
 }
 
 /// The comments between commands that name nodes, each with the index of its line. A sentence such
-/// as `Start Redis on db` may also be about another node's server, so it counts only with `split`.
+/// as `Start Redis on db` may also be about another node's server, so it counts only if asked for.
 pub(super) fn comments(
     code: &Part,
     steps: &[Step],
     header: &Header,
-    is_split: bool,
+    with_sentences: bool,
 ) -> Vec<(usize, Vec<String>)> {
     let nodes_in = |text: &str| {
         nodes_in_comment(text, &header.names, &|host| header.node_called(host).cloned())
@@ -98,7 +102,8 @@ pub(super) fn comments(
     for step in steps {
         for line in free..step.line {
             let text = code.frame.body[line - code.span.0 - 1].trim().strip_prefix('#');
-            let end = text.and_then(|text| text.get(text.rfind(" on ")?..)).filter(|_| is_split);
+            let end =
+                text.and_then(|text| text.get(text.rfind(" on ")?..)).filter(|_| with_sentences);
             let nodes = text.and_then(nodes_in).or_else(|| nodes_in(end?));
             found.extend(nodes.map(|nodes| (line, nodes)));
         }

@@ -21,6 +21,8 @@ pub(crate) struct Shared {
     /// Whether a [`FILE`] exists.
     pub(crate) has_file: bool,
     pub(super) rules: Rules,
+    /// The files that the keys and the rules come from.
+    pub(super) files: Vec<String>,
     /// The script that runs on each node before the page, and where it starts.
     setup: Option<(String, At)>,
 }
@@ -33,14 +35,15 @@ impl Shared {
             Rules::parse(text).map_err(|why| super::one(&At { file: path.into(), line: 1 }, why))
         };
         let (keys, rules) = (toml::Table::new(), parse_rules(page, "")?);
-        let mut shared = Shared { keys, has_file: false, rules, setup: None };
+        let mut shared = Shared { keys, has_file: false, rules, files: Vec::new(), setup: None };
         let (mut own, mut has_rules, mut summary_depth) = (None, false, None);
         for depth in 0..DEPTH_MAX {
             let up = "../".repeat(depth);
             let path = |name: &str| source::beside(page, &format!("{up}{name}"));
             match read(&path(FILE)) {
                 Ok(text) if own.is_none() => {
-                    own = Some((shared.parse(&path(FILE), &text)?, up.clone()))
+                    own = Some((shared.parse(&path(FILE), &text)?, up.clone()));
+                    shared.files.push(path(FILE));
                 }
                 // The search has left the repository.
                 Err(error) if error.kind() != ErrorKind::NotFound => break,
@@ -49,6 +52,7 @@ impl Shared {
 
             if !has_rules && let Ok(text) = read(&path(RULES_FILE)) {
                 (shared.rules, has_rules) = (parse_rules(&path(RULES_FILE), &text)?, true);
+                shared.files.push(path(RULES_FILE));
             }
             summary_depth = summary_depth.or(read(&path("SUMMARY.md")).is_ok().then_some(depth));
             if summary_depth.is_some()
@@ -57,6 +61,7 @@ impl Shared {
                 let book = settings::parse(&text, &path("book.toml"))?;
                 let start = book.root.map_or(up.clone(), |root| format!("{up}{root}/"));
                 super::chain::inherit(&mut shared.keys, book.defaults, &start);
+                shared.files.push(path("book.toml"));
                 break;
             }
         }

@@ -47,12 +47,12 @@ fn prompts_and_marked_comments_divide_a_block() {
         ("@run into=psql user=ann@|```sql|select 'a;|```", "3 ann@db: psql <<'END_OF_BLOCK'"),
         ("@run into='a && b'@|```|c|```", "3 db: { a && b; } <<'END_OF_BLOCK'"),
         ("```sh|web /etc # why|```", "2 db: web /etc # why"),
-        ("@run split@|```sh|a|# On web and db:|b|# web needs it|c|```", "3 db: a; 6 db, web: b"),
+        ("```sh|a|# On web and db:|b|# web needs it|c|```", "2 db: a; 5 db, web: b"),
         ("@run split@|```sh|# Start it on web|a|# Turn on TLS on db|b|```", "3 web: a; 7 db: b"),
         ("```console|$ a|(venv) $ b|out|```|```sh|(venv) root%web:~# c|```", "2 db: a; 7 web: c"),
         ("@run split@|```sh|# on web|cat <<E|# on db|E|```", "3 web: cat <<E"),
         (
-            "@run split bg=x@|```sh|# on each node|a|# For machine 1|b|# web|c|```|@stop x@",
+            "@run bg=x@|```sh|# on each node|a|# For machine 1|b|# web|c|```|@stop x@",
             "3 db, web, machine-1: a; 7 machine-1: b &; 9 web: c &; 11 machine-1, web: stop x",
         ),
     ] {
@@ -66,7 +66,6 @@ fn earlier_page_runs_first_and_hands_down_its_header() {
     assert_eq!(places(header, body), "2 db: first; 3 web: second");
     let header = page(header, body).unwrap().header;
     assert_eq!(header.machines.unwrap().programs, ["up/x", "y"]);
-    assert_eq!(header.timeout.as_secs(), 180);
 }
 
 fn steps(body: &str) -> Vec<Step> {
@@ -127,7 +126,7 @@ fn nothing_runs_by_accident() {
 #[test]
 fn shown_output_loses_its_values_and_remarks() {
     let found = steps("@run vary='^\\w+ '@|```sh|$ a||> b|c d 10:11:12||# why|$ e|```");
-    assert_eq!(found[0].expected, ["> b", "[VARY]d [TIME]"]);
+    assert_eq!(found[0].expected, ["> b", "[..]d [TIME]"]);
     assert!(found[1].is_checked && !steps("```sh|$ a||# why|$ b|```")[0].is_checked);
 }
 
@@ -141,7 +140,6 @@ fn each_mistake_has_its_line() {
         ("after = 'p.md'", "", "1: header key `after`: the pages form a circle"),
         ("values = { a = '${b.address}' }", "", "1: header key `values`: there is no node `b`"),
         ("nodes = 2", "```sh|root%a:~# b|```", "3: the prompt names `a`"),
-        ("", "@run split@|```sh|a|```", "2: `split` needs a comment"),
         ("", "@file to=/a append replace@|```|a|```", "2: a block cannot have both"),
         ("", "@file to=/a hide@", "2: `hide` and `lines` need `file=PATH`"),
         ("", "@file=/a to=/a hide@", "2: `file` must be relative to the page"),
@@ -154,7 +152,6 @@ fn each_mistake_has_its_line() {
         ("", "@run@|text|```sh|a|```", "2: the mark `run` has no block"),
         ("", "@output@|```|a|```", "2: `output` needs a block"),
         ("", "```sh|a|```|@expect [1]@", "5: `expect` needs either"),
-        ("", "@run http=200@|```sh|a|```", "2: `http` needs status codes"),
         ("", "@run into=a prompt=b@|```|c|```", "2: with `into`, the first"),
         ("", "@stop a@", "2: unknown bg name"),
         ("", "@run prompt='> '@|```sh|$ a|```", "2: no line below"),
@@ -277,7 +274,7 @@ fn mark_that_cannot_work_is_reported() {
         ("<!- quorate: skip ->", "is not read"),
         ("@run session@|```sh|a|```", "needs `into"),
         ("@run session into=calc@|```|a|```", "needs its `prompt"),
-        ("@run wait=5 bg=a@|```sh|a|```", "cannot be combined"),
+        ("@run answers=a bg=a@|```sh|a|```", "cannot be combined"),
     ] {
         let problem = page("nodes = 1", body).unwrap_err()[0].to_string();
         assert!(problem.starts_with("p.md:2: ") && problem.contains(expected), "{problem}");
@@ -287,13 +284,13 @@ fn mark_that_cannot_work_is_reported() {
 
 #[test]
 fn session_goes_on_by_name_and_waits_at_its_last_statement() {
-    let block = |word| format!("@run into=psql {word} wait=60@|```sql|a;|b|c;|-- end|```|");
+    let block = |word| format!("@run into=psql {word} eventually=60@|```sql|a;|b|c;|-- end|```|");
     let body = ["session", "session=other", "session"].map(block).concat();
     let blocks = page("nodes = 1", &body).unwrap().blocks;
     let consoles = Vec::from_iter(blocks.iter().filter_map(Block::console));
     assert_eq!(Vec::from_iter(consoles.iter().map(|it| it.client().unwrap().since)), [0, 1, 0]);
-    assert_eq!(consoles[0].steps[consoles[0].last_command()].command, "b");
-    assert_eq!(consoles[0].wait.unwrap().as_secs(), 60);
+    assert_eq!(consoles[0].steps[consoles[0].repeat_starts()[1]].command, "b");
+    assert_eq!(consoles[0].eventually.unwrap().as_secs(), 60);
 }
 
 #[test]

@@ -18,9 +18,8 @@ pub(crate) fn in_output(block: &Block, seen: &Seen) -> Option<String> {
 pub(super) fn missed_goal(block: &Block, seen: &Seen) -> Option<String> {
     let console = block.console().filter(|console| console.how != Match::Json)?;
     let time = humantime::format_duration(console.waiting_time()?);
-    let first = if console.wait.is_some() { console.last_command() } else { 0 };
 
-    for (step, got) in console.steps.iter().zip(&seen.steps).skip(first) {
+    for (step, got) in console.steps.iter().zip(&seen.steps) {
         if unchecked(block, step) || fits(console, step, &got.lines) {
             continue;
         }

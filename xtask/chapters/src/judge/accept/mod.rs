@@ -27,7 +27,7 @@ use crate::document::marks::steps;
 use crate::document::markup::NamedPrompt;
 use crate::document::pattern::json;
 use crate::document::{
-    Action, Block, Chapter, Console, Edit, Layout, Match, Mode, Op, Pattern, Step,
+    Action, Block, Chapter, Console, Edit, Layout, Match, Mode, Op, Pattern, Place, Step, values,
 };
 use crate::record::{ChapterRecord, Line, Observed, Outputs, Seen, StepRecord};
 
@@ -78,6 +78,33 @@ pub(crate) fn hold_consequences(chapter: &Chapter, observed: &mut Observed) {
     for (index, advice) in failures::followers(chapter, observed) {
         if let Some(seen) = observed.seen.get_mut(&index).filter(|_| edited.contains(&index)) {
             seen.unconfirmed = Some(advice);
+        }
+    }
+}
+
+/// Makes a `new` block keep its text if its output names one of several other nodes. A single run
+/// cannot tell whether that node was elected.
+pub(crate) fn hold_elected(chapter: &Chapter, new: &BTreeSet<usize>, observed: &mut Observed) {
+    for (index, seen) in observed.seen.iter_mut().filter(|(index, _)| new.contains(index)) {
+        let block = &chapter.blocks[*index];
+        let is_printed = |node: &&String| {
+            let mut lines = seen.steps.iter().flat_map(|step| &step.lines);
+            lines.any(|line| *line != format!("{node}:") && values::has_word(line, node))
+        };
+        let is_stated = |node: &String| {
+            block.place == Place::Nodes(vec![node.clone()])
+                || seen.steps.iter().any(|step| values::has_word(&step.command, node))
+        };
+        let names = &chapter.header.names;
+        let printed = Vec::from_iter(names.iter().filter(is_printed));
+        if let [node] = printed[..]
+            && names.len() > 2
+            && !is_stated(node)
+        {
+            seen.unconfirmed = Some(format!(
+                "another run may name another node than `{node}`; `capture` it if it is elected, \
+                 or else write the output, or run `accept`"
+            ));
         }
     }
 }
@@ -134,10 +161,6 @@ fn check_wait(
         0 if runs.iter().all(|run| run.has_waited_out) => {
             runs.iter().find_map(|run| failures::missed_goal(block, run)).map_or(Ok(()), Err)
         }
-        0 if has_goal => Err(format!(
-            "the header's `timeout` was over before the block had waited {time}; raise it, or \
-             {WRITE_GOAL}"
-        )),
         0 => Err(format!("the block waits, so its first output may be outdated; {WRITE_GOAL}")),
         count if count < runs.len() => Err(format!(
             "only one of two runs printed these lines within {time}; wait longer, or write `[..]` \
@@ -325,7 +348,7 @@ pub(crate) fn left_out<'c>(chapter: &'c Chapter, observed: &Observed) -> Vec<(&'
 pub(crate) fn long_waits(chapter: &Chapter, new: &BTreeSet<usize>) -> Vec<String> {
     let note = |block: &Block| {
         let console = block.console()?;
-        let time = humantime::format_duration(console.wait.or(console.eventually)?);
+        let time = humantime::format_duration(console.eventually?);
         Some(format!(
             "{}: the block shows no output, so it waits all of {time}; {WRITE_GOAL}",
             block.at

@@ -115,7 +115,7 @@ pub(crate) fn of_file(project: &Project, block: &Block) -> Option<String> {
 /// The commands of a block, if the reader may change them. They must run in a shell on a node.
 pub(crate) fn editable_commands(block: &Block) -> Option<String> {
     let console = block.console()?;
-    if !matches!(block.place, Place::Nodes(_) | Place::All) || console.mode != Mode::Run {
+    if matches!(block.place, Place::Host | Place::Nowhere) || console.mode != Mode::Run {
         return None;
     }
     let mut commands = Vec::new();

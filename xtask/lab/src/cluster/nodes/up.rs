@@ -479,7 +479,7 @@ impl<'a> Run<'a> {
         };
         self.remember(Object::Container(id.clone()));
         if let Some(machines) = &self.wanted.machines {
-            hosts::create(self.engine, &id, &spec, &machines.hosts_file(number, place)).await?;
+            hosts::create(self.engine, &id, &spec, &machines.hosts_file(place)).await?;
         }
         if self.wanted.agent == Agent::Switchable {
             let files = graph_source::first_files(self.engine, ours).await?;

@@ -15,28 +15,25 @@ impl Machines {
         self.names.iter().zip(1..).chain(aliases)
     }
 
-    /// The file of the n-th node. An alias such as `db.example.org` is the full name of `db`.
-    pub(crate) fn hosts_file(&self, number: u8, place: &Place) -> String {
-        let short = &self.names[usize::from(number) - 1];
-        let prefix = format!("{short}.");
-        let full = self
-            .all_names()
-            .find(|(name, node)| *node == number && name.to_lowercase().starts_with(&prefix))
-            .map(|(name, _)| name);
+    /// The file of each node. An alias such as `db.example.org` is the full name of `db`.
+    pub(crate) fn hosts_file(&self, place: &Place) -> String {
+        let mut file = LOCAL_NAMES.to_owned();
+        for (short, number) in self.names.iter().zip(1..) {
+            let address = place.address(number);
+            let aliases = self.aliases.iter().filter(|(_, node)| *node == number);
+            let mut aliases = Vec::from_iter(aliases.map(|(name, _)| name));
 
-        let mut others = String::new();
-        for (name, node) in self.all_names() {
-            if name != short && Some(name) != full {
-                others.push_str(&format!("{}\t{name}\n", place.address(node)));
+            // A lookup of the address returns the first name that has it.
+            let prefix = format!("{short}.");
+            match aliases.iter().position(|name| name.to_lowercase().starts_with(&prefix)) {
+                Some(full) => file += &format!("{address}\t{} {short}\n", aliases.remove(full)),
+                None => file += &format!("{address}\t{short}\n"),
+            }
+            for alias in aliases {
+                file += &format!("{address}\t{alias}\n");
             }
         }
-
-        // A lookup of the address returns the first name that has it.
-        let address = place.address(number);
-        match full {
-            Some(full) => format!("{LOCAL_NAMES}{address}\t{full} {short}\n{others}"),
-            None => format!("{LOCAL_NAMES}{others}{address}\t{short}\n"),
-        }
+        file
     }
 }
 
@@ -52,10 +49,7 @@ mod tests {
             aliases: vec![("db.test".into(), 1), ("webshop.test".into(), 2)],
             ..Machines::default()
         };
-        let file = |number| machines.hosts_file(number, &PLACE).replace(LOCAL_NAMES, "");
-
-        let db = "10.91.12.11\tdb.test db\n10.91.12.12\tweb\n10.91.12.12\twebshop.test\n";
-        assert_eq!(file(1), db);
-        assert!(file(2).ends_with("\twebshop.test\n10.91.12.12\tweb\n"), "{}", file(2));
+        let file = machines.hosts_file(&PLACE).replace(LOCAL_NAMES, "");
+        assert_eq!(file, "10.91.12.11\tdb.test db\n10.91.12.12\tweb\n10.91.12.12\twebshop.test\n");
     }
 }

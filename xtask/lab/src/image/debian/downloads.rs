@@ -104,6 +104,11 @@ pub(super) async fn download(
     apt.update(Some(SUITE), installed).await?;
     // Without the list, a misspelt name only takes longer to fail.
     drop(super::names::save(apt).await);
+    download_more(apt, verb, packages).await
+}
+
+/// Like [`download`], with the lists that it has fetched.
+pub(super) async fn download_more(apt: &Apt, verb: &str, packages: &[&str]) -> anyhow::Result<()> {
     let mut words = vec![verb, "--download-only", "--yes", "--no-install-recommends"];
     words.extend(["-o", "APT::Cmd::Pattern-Only=true", "-o", "Debug::NoLocking=true"]);
     words.extend(packages);

@@ -22,16 +22,29 @@ use crate::paths::Exit;
 use crate::project::BOOK_IMAGE;
 use crate::ui::Ui;
 
-/// The packages of every image, besides those of a minimal Debian with systemd.
-const BASE: [&str; 6] = ["busybox", "ca-certificates", "curl", "iproute2", "iputils-ping", "sudo"];
+/// The packages of every image, besides those of a minimal Debian with systemd: a few tools that
+/// tutorials take for granted, and Debian's priority *important*. Of that, a container has no use
+/// for what manages hardware: udev, dmidecode, ifupdown, dhcpcd-base and linux-sysctl-defaults.
+const BASE: &str = "busybox ca-certificates curl sudo adduser apt-utils cpio cron debconf-i18n \
+    e2fsprogs fdisk iproute2 iputils-ping kmod less logrotate nano netbase nftables readline-common \
+    sensible-utils vim-tiny whiptail";
 
 /// Installs the files in `/packages`. No service starts meanwhile, and each node later gets its own
 /// machine ID.
 const INSTALL: &str = "set -e; exec 2>&1; export DEBIAN_FRONTEND=noninteractive
 printf '#!/bin/sh\\nexit 101\\n' >/usr/sbin/policy-rc.d; chmod 755 /usr/sbin/policy-rc.d
 [ ! -e /packages/0.deb ] ||
-    apt-get install -qq --yes --allow-downgrades --no-install-recommends /packages/*.deb
+    apt-get install -qq --yes --allow-downgrades --no-install-recommends /packages/[0-9]*.deb
+[ ! -e /packages/repo-add ] || {
+    export REPOSITORY=/var/lib/node-repository; sh /packages/repo-add /packages/*.deb
+    echo \"deb [trusted=yes] copy:$REPOSITORY ./\" >/etc/apt/sources.list; apt-get -qq update; }
 rm -rf /packages /usr/sbin/policy-rc.d; : >/etc/machine-id";
+
+/// A reader confirms each installation, and has a terminal, on which apt prints no warning.
+const APT_SETTINGS: &str = "APT::Get::Assume-Yes \"true\";
+APT::Cmd::Disable-Script-Warning \"true\";
+Dpkg::Use-Pty \"false\";
+";
 
 /// An error shows this many lines from the end of a failed installation.
 const LAST_LINES: usize = 15;
@@ -42,10 +55,21 @@ const UNUSED: Duration = Duration::from_secs(7 * 24 * 3600);
 /// The packages that a node has in addition to those of every image.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Packages {
-    /// Names of Debian's packages.
+    /// Names of Debian's packages that are installed.
     pub names: BTreeSet<String>,
+    /// Names of Debian's packages that only the node's repository has, for `apt install`.
+    pub offered: BTreeSet<String>,
     /// Files with the project's own packages.
     pub files: Vec<PathBuf>,
+}
+
+/// The two images that an installation can make.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    /// The one that all others start from.
+    Base,
+    /// The one for a list of packages. It has a repository with them.
+    Page,
 }
 
 /// Builds images.
@@ -63,7 +87,7 @@ impl Builder<'_> {
         if *packages == Packages::default() {
             return Ok(base);
         }
-        let mut recipe = format!("{base}{:?}", packages.names);
+        let mut recipe = format!("{base}{:?}{:?}", packages.names, packages.offered);
         for file in &packages.files {
             recipe.push_str(&archive::key(&super::read(file)?));
         }
@@ -74,7 +98,7 @@ impl Builder<'_> {
         let _lock = downloads::lock().await?;
         match self.find(&key).await? {
             Some(id) => Ok(id),
-            None => self.install(&base, "install", packages, &key).await,
+            None => self.install(&base, Stage::Page, packages, &key).await,
         }
     }
 
@@ -93,8 +117,9 @@ impl Builder<'_> {
             return Ok(id);
         }
         let system = self.system(&format!("system-{key}")).await?;
-        let packages = Packages { names: BASE.map(str::to_owned).into(), files: Vec::new() };
-        self.install(&system, "dist-upgrade", &packages, &key).await
+        let names = BASE.split_whitespace().map(str::to_owned).collect();
+        let packages = Packages { names, ..Packages::default() };
+        self.install(&system, Stage::Base, &packages, &key).await
     }
 
     /// Loads the root file system that Debian nodes with an agent have too. Returns its tag.
@@ -124,20 +149,26 @@ impl Builder<'_> {
         Ok(id)
     }
 
-    /// Runs the command `verb` of apt on the image `parent`, and saves the result under `key`.
+    /// Adds the packages to the image `parent`, and saves the result under `key`.
     async fn install(
         &self,
         parent: &str,
-        verb: &str,
+        stage: Stage,
         packages: &Packages,
         key: &str,
     ) -> anyhow::Result<String> {
         let started = Instant::now();
         let files = packages.files.iter().filter_map(|file| file.file_name()?.to_str());
-        let names: Vec<&str> = packages.names.iter().map(String::as_str).chain(files).collect();
-        self.ui.line("nodes", &format!("Debian 13 with {}: installing", names.join(", ")));
+        let names = packages.names.iter().chain(&packages.offered).map(String::as_str);
+        let what = match stage {
+            Stage::Base => "Debian 13".to_owned(),
+            Stage::Page => {
+                format!("Debian 13 with {}", Vec::from_iter(names.chain(files)).join(", "))
+            }
+        };
+        self.ui.line("nodes", &format!("{what}: installing"));
         let container = self.engine.create_installer(parent, INSTALL, &self.labels).await?;
-        let done = self.install_in(&container, verb, packages, key).await;
+        let done = self.install_in(&container, stage, packages, key).await;
         let removed = self.engine.remove_container(&container).await;
         done?;
         removed?;
@@ -149,18 +180,18 @@ impl Builder<'_> {
     async fn install_in(
         &self,
         container: &str,
-        verb: &str,
+        stage: Stage,
         packages: &Packages,
         key: &str,
     ) -> anyhow::Result<()> {
         let status = self.engine.download(container, "/var/lib/dpkg/status").await?;
         let installed = downloads::extract(status.as_slice(), "status")?;
-        let download = async |apt: &Apt| package_files(apt, &installed, verb, packages).await;
+        let download = async |apt: &Apt| package_files(apt, &installed, stage, packages).await;
         let files = apt::with(Purpose::Packages, &downloads::folder(), &self.ui, download).await?;
         let _phase = self.ui.phase("packages", 0);
         let mut entries = vec![FileEntry { path: "packages/".into(), bytes: vec![], mode: 0o755 }];
-        for (number, bytes) in files.into_iter().enumerate() {
-            entries.push(FileEntry { path: format!("packages/{number}.deb"), bytes, mode: 0o644 });
+        for (name, bytes) in files {
+            entries.push(FileEntry { path: format!("packages/{name}"), bytes, mode: 0o644 });
         }
         self.engine.upload(container, "/", &entries).await?;
         let (code, log) = self.engine.run_to_end(container).await?;
@@ -174,13 +205,14 @@ impl Builder<'_> {
     }
 }
 
-/// Returns the content of each package that the command `verb` of apt would install.
+/// Returns the name and the content of each file that [`INSTALL`] needs. It installs the packages
+/// whose names are numbers.
 async fn package_files(
     apt: &Apt,
     installed: &[u8],
-    verb: &str,
+    stage: Stage,
     packages: &Packages,
-) -> anyhow::Result<Vec<Vec<u8>>> {
+) -> anyhow::Result<Vec<(String, Vec<u8>)>> {
     let mut wanted = Vec::from_iter(packages.names.iter().cloned());
     let mut files = Vec::new();
     for (number, file) in packages.files.iter().enumerate() {
@@ -188,22 +220,47 @@ async fn package_files(
         let bytes = super::read(file)?;
         apt.write(&name, bytes.clone()).await?;
         wanted.push(format!("./{name}"));
-        files.push(bytes);
+        files.push((format!("{number}.deb"), bytes));
     }
     let wanted: Vec<&str> = wanted.iter().map(String::as_str).collect();
+    let verb = if stage == Stage::Base { "dist-upgrade" } else { "install" };
     downloads::download(apt, installed, verb, &wanted).await?;
-    for entry in fs::read_dir(apt.result("debs").await?)? {
-        let entry = entry?;
-        if entry.file_type()?.is_file() && entry.path().extension() == Some("deb".as_ref()) {
-            files.push(super::read(&entry.path())?);
+    let to_install = downloaded(apt).await?;
+    for path in &to_install {
+        files.push((format!("{}.deb", files.len()), super::read(path)?));
+    }
+
+    if !packages.offered.is_empty() {
+        // A reader's `apt install` also brings the recommended packages.
+        let names = packages.offered.iter().map(String::as_str);
+        let words = Vec::from_iter(["--install-recommends"].into_iter().chain(names));
+        downloads::download_more(apt, "install", &words).await?;
+        for path in downloaded(apt).await?.difference(&to_install) {
+            files.push((format!("offered-{}.deb", files.len()), super::read(path)?));
         }
+    }
+    if stage == Stage::Page && !files.is_empty() {
+        files.push(("repo-add".to_owned(), downloads::REPO_ADD.into()));
     }
     Ok(files)
 }
 
-/// The files that systemd needs in a container, and the commands that come from busybox.
+/// The packages that apt has downloaded so far.
+async fn downloaded(apt: &Apt) -> anyhow::Result<BTreeSet<PathBuf>> {
+    let mut paths = BTreeSet::new();
+    for entry in fs::read_dir(apt.result("debs").await?)? {
+        let entry = entry?;
+        if entry.file_type()?.is_file() && entry.path().extension() == Some("deb".as_ref()) {
+            paths.insert(entry.path());
+        }
+    }
+    Ok(paths)
+}
+
+/// What systemd and apt need in a container, and the commands that come from busybox.
 fn configuration() -> Entries {
     let mut entries = super::system_configuration();
+    entries.insert("etc/apt/apt.conf.d/90node".into(), Entry::File(0o644, APT_SETTINGS.into()));
     for applet in APPLETS {
         entries.insert(format!("{BUSYBOX}/{applet}"), Entry::Link("/usr/bin/busybox".into()));
     }

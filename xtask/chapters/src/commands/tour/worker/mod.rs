@@ -203,7 +203,7 @@ impl Worker<'_> {
     }
 
     fn run_block(&self, turn: &Turn, left: &mut Left) -> anyhow::Result<Verdict> {
-        let block = &self.chapter.blocks[turn.index];
+        let block = &left.resolve(&self.chapter.blocks[turn.index], &self.cluster.nodes())?;
         if turn.edit.text.is_some() {
             self.admit_text()?;
         }
@@ -224,7 +224,7 @@ impl Worker<'_> {
         {
             return Ok(question);
         }
-        let event = event_of(block);
+        let event = event_of(block).map(|event| left.resolve_event(&event)).transpose()?;
         if let Some(verdict) = event.as_ref().and_then(|event| states.instead_of(event)) {
             return Ok(verdict);
         }
@@ -281,10 +281,11 @@ impl Worker<'_> {
         }
 
         let states = if seen.trouble.is_some() { self.settled_states() } else { self.states() };
+        let block = left.resolve(&block, &self.cluster.nodes())?;
         if let Some(obstacle) = states.obstacle(&self.needed_nodes(&block)) {
             bail!("Interrupted: {obstacle}");
         }
-        if let Some(obstacle) = states.obstacle(&self.running_in_the_book(turn.index)) {
+        if let Some(obstacle) = states.obstacle(&self.running_in_the_book(turn.index, left)) {
             verdict.sentence += &format!(". Note that {obstacle}");
         }
         Ok(verdict)
@@ -408,7 +409,6 @@ fn replace_commands(block: &mut Block, commands: &str) -> anyhow::Result<()> {
         let step = Step::new(commands.trim_end().to_owned(), block.span.0);
         console.steps = vec![Step { is_checked: false, ..step }];
         console.eventually = None;
-        console.wait = None;
     }
     Ok(())
 }

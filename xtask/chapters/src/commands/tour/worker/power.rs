@@ -11,6 +11,7 @@ use lab::{Event, EventKind, Power};
 
 use super::{Worker, event_of};
 use crate::commands::tour::protocol::{Mark, Verdict};
+use crate::run::Left;
 use crate::run::cluster::Cluster as _;
 
 /// The engine reports that a node has ended at most this long after its commands have ended.
@@ -78,10 +79,11 @@ impl Worker<'_> {
     }
 
     /// The nodes that the page itself has left running after the block at `index`.
-    pub(super) fn running_in_the_book(&self, index: usize) -> Vec<String> {
+    pub(super) fn running_in_the_book(&self, index: usize, left: &Left) -> Vec<String> {
         let mut running = self.cluster.nodes();
         for event in self.chapter.blocks[..=index].iter().filter_map(event_of) {
             let EventKind::Power(power) = event.kind else { continue };
+            let Ok(event) = left.resolve_event(&event) else { continue };
             let nodes = self.named_or_all(&event.nodes);
             running.retain(|node| !nodes.contains(node));
             if matches!(power, Power::Start | Power::Restart | Power::Unpause) {
