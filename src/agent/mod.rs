@@ -27,8 +27,10 @@ pub mod requests;
 mod restart;
 mod secret_files;
 mod settings;
+mod shared_jobs;
 mod shutdown;
 mod state_files;
+mod switchovers;
 mod systemd;
 pub(crate) mod temporary_state;
 #[cfg(test)]

@@ -12,6 +12,7 @@ pub mod desired;
 pub mod exchange;
 pub mod gate;
 pub mod generation;
+pub mod job_starts;
 pub mod jobs;
 pub mod locks;
 pub mod questions;

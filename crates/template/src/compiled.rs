@@ -44,6 +44,8 @@ pub enum Scope {
     /// The template can read the variables `me` (this host) and `exports` (everything that a
     /// `gather` rule combines).
     Gather,
+    /// Like `Gather`, and `lists` has the exports of each named list.
+    Lists,
 }
 
 impl Scope {
@@ -54,6 +56,7 @@ impl Scope {
             }
             Scope::Host => &["me"],
             Scope::Gather => &["exports", "me"],
+            Scope::Lists => &["exports", "lists", "me"],
         }
     }
 }
@@ -306,7 +309,7 @@ impl Template {
     fn missing_root(&self, path: &str) -> Option<&'static str> {
         let name = path.split(['.', '[']).next()?;
         let bound = self.site.as_ref()?.0.bound();
-        let is_exported = name == "exports" || Scope::Export.names().contains(&name);
+        let is_exported = [Scope::Lists, Scope::Export].iter().any(|it| it.names().contains(&name));
         let is_read = self.compiled.reads.iter().any(|read| read.root == name);
         let root = if bound.params.contains_key(name) { "params." } else { "vars." };
         (is_read && !is_exported && bound.get(name).is_none()).then_some(root)

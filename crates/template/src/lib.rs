@@ -44,10 +44,10 @@ pub use lint::{EXPORT_NAMES, Use};
 pub use names::{Declared, RAW, Read, known};
 pub use parse::{Includes, Origin, is_template};
 pub use places::Texts;
-pub use rule::{CollectRule, FullRule, GatherTemplate};
+pub use rule::{CollectRule, FullRule, GatherTemplate, NamedList};
 pub use site::{Bound, SiteTemplate, Wanted, Work};
 pub use value::{Dict, Named, Value};
-pub use vars::{Subject, ThisHost, Vars};
+pub use vars::{ListEntries, Subject, ThisHost, Vars};
 
 /// The rules by which a template is read. The results of a released dialect never change.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]

@@ -112,6 +112,8 @@ enum Type<'t> {
     List(Box<Type<'t>>),
     /// A map from texts to texts.
     Labels,
+    /// A map from names to lists of exports.
+    Lists,
     /// A map with exactly these keys.
     Record(&'static [&'static str]),
 }
@@ -135,6 +137,7 @@ impl<'t> Type<'t> {
         match name {
             "me" => Type::Record(ME),
             "exports" => Type::List(Box::new(Type::Record(EXPORT))),
+            "lists" => Type::Lists,
             "labels" | "host_labels" => Type::Labels,
             // Hosts have no facts.
             "facts" => Type::Record(&[]),
@@ -558,6 +561,7 @@ impl<'t> Lint<'t> {
             (Type::Bool(_) | Type::Int | Type::Text, _)
             | (Type::List(_), Expr::Is(Value::Str(_))) => self.undefined(&whole.to_string(), None),
             (Type::Labels, _) => Type::Text,
+            (Type::Lists, _) => Type::of_name("exports"),
             (Type::List(item), _) => *item,
             _ => Type::Unknown,
         }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::Bindings;
+use super::{Bindings, Scope};
 use quorate_base::diag::Span;
 use quorate_base::spec::rule::{
     Conflict, Consent, Expect, Gather, Gone, Own, Reference, Take, Wait, Where, label, mention,
@@ -92,10 +92,22 @@ pub struct FullRule {
     pub notify: Vec<Reference>,
     /// If set, the rule combines all selected exports into a single resource.
     pub gather: Option<Gather>,
+    /// The lists that `gather` reads by their names; see [`FullRule::unfold`].
+    pub lists: Vec<NamedList>,
+    /// Set for a rule that stands for a list of another one: that rule's name.
+    pub list_of: Option<Arc<str>>,
     /// The values of the site that the templates read. `None` for a rule outside a site.
     pub bindings: Option<Arc<Bindings>>,
     /// The position of the rule in the file.
     pub span: Span,
+}
+
+/// One entry of a rule's `lists`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NamedList {
+    pub name: String,
+    pub filter: Where,
+    pub expect: Expect,
 }
 
 /// All that a site contributes to a gathered resource. The rest comes from the exports.
@@ -103,13 +115,63 @@ pub struct FullRule {
 pub struct GatherTemplate {
     pub fields: BTreeMap<String, Value>,
     pub bindings: Option<Arc<Bindings>>,
+    /// Whether it was written for named lists.
+    pub has_lists: bool,
 }
 
 impl FullRule {
+    /// Turns each list into a rule `RULE.LIST`, so that guards, drains and explanations treat it
+    /// like any other. Those select the exports, and this rule only makes the resource.
+    pub fn unfold(mut self) -> Vec<CollectRule> {
+        let mut rules = Vec::new();
+        for list in &self.lists {
+            let filter = match &self.filter {
+                Where::All(common) if common.is_empty() => list.filter.clone(),
+                common => Where::All(vec![common.clone(), list.filter.clone()]),
+            };
+            rules.push(FullRule {
+                id: self.id_of_list(list),
+                filter,
+                expect: list.expect,
+                lists: Vec::new(),
+                list_of: Some(self.id.clone()),
+                ..self.clone()
+            });
+        }
+        if !rules.is_empty() {
+            self.channels.clear();
+        }
+        rules.insert(0, self);
+        rules.into_iter().map(|rule| CollectRule::Full(Arc::new(rule))).collect()
+    }
+
+    pub fn id_of_list(&self, list: &NamedList) -> Arc<str> {
+        format!("{}.{}", self.id, list.name).into()
+    }
+
+    /// The name of the list that this rule stands for.
+    pub fn list_name(&self) -> Option<&str> {
+        self.id.strip_prefix(&**self.list_of.as_ref()?)?.strip_prefix('.')
+    }
+
+    /// The name of the rule that makes resources from the exports that this one selects.
+    pub fn maker(&self) -> &Arc<str> {
+        self.list_of.as_ref().unwrap_or(&self.id)
+    }
+
+    /// What the templates in `gather` can read.
+    pub fn gather_scope(&self) -> Scope {
+        if self.lists.is_empty() { Scope::Gather } else { Scope::Lists }
+    }
+
     /// `None` for a rule without `gather`.
     pub fn gather_template(&self) -> Option<GatherTemplate> {
         let fields = self.gather.as_ref()?.fields.clone();
-        Some(GatherTemplate { fields, bindings: self.bindings.clone() })
+        Some(GatherTemplate {
+            fields,
+            bindings: self.bindings.clone(),
+            has_lists: !self.lists.is_empty(),
+        })
     }
 
     /// Whether `other`, another version of this rule, selects the same exports.
@@ -120,6 +182,7 @@ impl FullRule {
             && self.channels == other.channels
             && (self.own, self.last) == (other.own, other.last)
             && self.filter == other.filter
+            && self.lists == other.lists
     }
 
     /// Creates a rule that collects all exports of these kinds from the default channel, and does
@@ -149,6 +212,8 @@ impl FullRule {
             before: Vec::new(),
             notify: Vec::new(),
             gather: None,
+            lists: Vec::new(),
+            list_of: None,
             bindings: None,
             span,
         }

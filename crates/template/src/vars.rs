@@ -64,8 +64,11 @@ pub struct Vars<'a> {
 pub(crate) enum Exports<'a> {
     None,
     One(Subject<'a>),
-    All(Vec<Subject<'a>>),
+    All(Vec<Subject<'a>>, Vec<ListEntries<'a>>),
 }
+
+/// The name of a list, and the positions of its entries among all gathered exports.
+pub type ListEntries<'a> = (&'a str, Vec<usize>);
 
 impl<'a> Vars<'a> {
     /// Provides the variables that describe one export, such as `name` and `fields`. The variable
@@ -83,7 +86,16 @@ impl<'a> Vars<'a> {
     /// `exports` contains the given subjects, in the same order. The variable `me` describes this
     /// host.
     pub fn of_all(subjects: &[Subject<'a>], me: &'a ThisHost) -> Self {
-        Vars { me, exports: Exports::All(subjects.to_vec()) }
+        Vars::of_lists(subjects, Vec::new(), me)
+    }
+
+    /// Like [`Vars::of_all`], and provides the variable `lists` too, unless there are none.
+    pub fn of_lists(
+        subjects: &[Subject<'a>],
+        lists: Vec<ListEntries<'a>>,
+        me: &'a ThisHost,
+    ) -> Self {
+        Vars { me, exports: Exports::All(subjects.to_vec(), lists) }
     }
 }
 

@@ -54,6 +54,8 @@ pub(super) struct Follower {
     pub(super) postponed: watch::Sender<Option<PostponedDeploy>>,
     /// See [`consent::withdrawn`].
     pub(super) withdrawn: watch::Sender<Arc<BTreeSet<String>>>,
+    /// The deploys in the store.
+    pub(super) stored: watch::Sender<Deploys>,
     /// Counts how often an operator has run `quorate collect accept --store`.
     pub(super) accepted: watch::Receiver<u64>,
     /// A paused host keeps its deploy.
@@ -171,6 +173,11 @@ impl Follower {
             let withdrawn = state.selection.known.as_ref().map(consent::withdrawn);
             if let Some(withdrawn) = withdrawn.filter(|new| *new != **self.withdrawn.borrow()) {
                 self.withdrawn.send_replace(Arc::new(withdrawn));
+            }
+            if let Some(known) =
+                state.selection.known.as_ref().filter(|new| **new != *self.stored.borrow())
+            {
+                self.stored.send_replace(known.clone());
             }
             self.load_next(&mut state);
             if state.loading.is_none() && state.retry.is_none() {

@@ -27,11 +27,12 @@ pub(super) use self::store_checks::{RunChecks, StoreChecks};
 use super::graph_file::read::{FileRefused, ParsedFile};
 use super::settings::{Input, Settings};
 use quorate_base::events::{Action, Event, Kind, journal};
+use quorate_base::ident::HostName;
 use quorate_base::store::Store;
 use quorate_base::task;
 use quorate_cluster::ClusterStatus;
 use quorate_cluster::runtime::fault;
-use quorate_exchange::deploy::RunningDeploy;
+use quorate_exchange::deploy::{Deploys, RunningDeploy};
 use quorate_exchange::exchange::convergence::{Pause, RejectedDeploy};
 use quorate_template::CollectRule;
 
@@ -141,6 +142,7 @@ pub(super) struct DeployFollower {
     trouble: watch::Receiver<Option<DeployTrouble>>,
     postponed: watch::Receiver<Option<PostponedDeploy>>,
     withdrawn: watch::Receiver<Arc<BTreeSet<String>>>,
+    stored: watch::Receiver<Deploys>,
     /// If this host has rejected the newest deploy, this field holds the deploy's ID and the error.
     pub(super) rejected: Option<RejectedDeploy>,
     /// The ID of the newest rolled-back deploy. This field is set after the agent has handled the
@@ -189,10 +191,12 @@ impl DeployFollower {
         let (troubles, trouble) = watch::channel(None);
         let postponed = watch::Sender::default();
         let withdrawn = watch::Sender::default();
+        let stored = watch::Sender::default();
         let checks = StoreChecks::recall(reader.storage.clone());
         let follower = Follower {
             checks: checks.clone(),
             withdrawn: withdrawn.clone(),
+            stored: stored.clone(),
             postponed: postponed.clone(),
             trouble: troubles,
             reader: reader.clone(),
@@ -216,6 +220,7 @@ impl DeployFollower {
             trouble,
             postponed: postponed.subscribe(),
             withdrawn: withdrawn.subscribe(),
+            stored: stored.subscribe(),
             rejected,
             tried,
             reader,
@@ -237,6 +242,7 @@ impl DeployFollower {
             Ok(()) = self.trouble.changed() => DeployEvent::Saved,
             Ok(()) = self.postponed.changed() => DeployEvent::Saved,
             Ok(()) = self.withdrawn.changed() => DeployEvent::Saved,
+            Ok(()) = self.stored.changed() => DeployEvent::Saved,
             else => std::future::pending().await,
         }
     }
@@ -249,6 +255,11 @@ impl DeployFollower {
     /// Why the host keeps its deploy, although the store suggests another.
     pub(super) fn postponed(&self) -> Option<PostponedDeploy> {
         self.postponed.borrow().clone()
+    }
+
+    /// The deploy that the store has for any host.
+    pub(super) fn deploy_for(&self, host: &HostName) -> Option<u64> {
+        self.stored.borrow().of_host(host).map(|(id, _)| id)
     }
 
     /// The exports that deploys have withdrawn.

@@ -48,10 +48,12 @@ use super::requests::Requests;
 use super::requests::operator::Control;
 use super::requests::socket::Request;
 use super::settings::Settings;
+use super::shared_jobs::SharedJobs;
 use super::shutdown::hook::ShutdownHook;
 use super::shutdown::signals::{SignalMeaning, Signals};
 use super::shutdown::stages::ShutdownStage;
 use super::shutdown::{Shutdown, TimeLimit};
+use super::switchovers::{EndedSwitchover, Switchovers};
 use super::systemd;
 use super::undo::Undos;
 use crate::protocol::EXIT_FAILED;
@@ -100,6 +102,8 @@ struct Agent {
     own_service: Arc<OwnService>,
     executor: Executor,
     draining: services::Draining,
+    switchovers: Switchovers,
+    shared_jobs: SharedJobs,
     holdups: holdups::Holdups,
     forgotten: verdict::Forgotten,
     online_hosts: OnlineHosts,
@@ -124,6 +128,8 @@ enum LoopEvent {
     Cluster,
     Collectors,
     Locks(LockEvent),
+    Switchover(EndedSwitchover),
+    MissedStart,
     OnlineHosts(FollowEvent),
     Request(Request),
     Control(Control),
@@ -162,6 +168,8 @@ impl Agent {
                 }
                 () = changed(&mut self.cluster) => LoopEvent::Cluster,
                 event = self.locks.next(lease) => LoopEvent::Locks(event),
+                ended = self.switchovers.next() => LoopEvent::Switchover(ended),
+                () = self.shared_jobs.changed() => LoopEvent::MissedStart,
                 event = self.online_hosts.next() => LoopEvent::OnlineHosts(event),
                 Some(request) = self.requests.socket.requests.recv() => LoopEvent::Request(request),
                 Some(order) = self.requests.socket.controls.recv() => LoopEvent::Control(order),
@@ -205,6 +213,9 @@ impl Agent {
         // An undo needs the final graph, and waits for a held change.
         self.review_undos().await;
         self.update_shutdown_hook();
+        if !self.settings.noop {
+            self.shared_jobs.follow(&self.executor.running.graph, &self.executor.engine);
+        }
     }
 
     /// Tells others how far the host has got. This comes last, because any decision can add work.
@@ -227,7 +238,10 @@ impl Agent {
             LoopEvent::Deploy(DeployEvent::Prepared(_)) => Some(Cause::Deploy),
             // A site that has to wait for the labels keeps its cause.
             _ if self.executor.running.generation == 0 || self.desired.pending().is_some() => None,
-            LoopEvent::Locks(_) | LoopEvent::OnlineHosts(_) => None,
+            LoopEvent::Locks(_)
+            | LoopEvent::Switchover(_)
+            | LoopEvent::MissedStart
+            | LoopEvent::OnlineHosts(_) => None,
             LoopEvent::FileRead(_) => Some(Cause::Edit),
             LoopEvent::Answers | LoopEvent::Facts | LoopEvent::Executor(_) => Some(Cause::Fact),
             LoopEvent::Exchange(ExchangeEvent::Site) => Some(Cause::Label),
@@ -239,6 +253,7 @@ impl Agent {
     async fn retry(&mut self) {
         self.undos.plan_again();
         self.live.retry_failed();
+        self.executor.services.retry_switchovers();
         self.compile_catalog_again().await;
         if self.deploys.is_some() {
             self.desired.retry_rejected();
@@ -282,8 +297,13 @@ impl Agent {
             // the loop checks for convergence after every event.
             LoopEvent::Cluster
             | LoopEvent::Collectors
+            | LoopEvent::MissedStart
             | LoopEvent::Deploy(DeployEvent::Saved | DeployEvent::RolledBack(_)) => {}
             LoopEvent::Locks(event) => self.executor.services.take_lock_event(event),
+            LoopEvent::Switchover(EndedSwitchover { service, result }) => {
+                let now = self.executor.now().0;
+                self.executor.services.end_switchover(now, &service, result);
+            }
             LoopEvent::OnlineHosts(event) => {
                 self.online_hosts.observe(event, self.executor.now().0)
             }

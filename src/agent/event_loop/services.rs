@@ -182,6 +182,7 @@ impl Agent {
                 self.publish_started_exports();
             }
             ServiceEffect::Request(request) => self.locks.send(request),
+            ServiceEffect::SwitchOver(request) => self.switchovers.begin(request),
             ServiceEffect::Drained(report) => {
                 self.draining.drain.note(&report);
                 record(report);

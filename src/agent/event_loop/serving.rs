@@ -22,6 +22,7 @@ impl Agent {
         let probes = graph.vertices.keys().filter(|id| id.kind() == "probe");
         let mut checks = BTreeSet::from_iter(probes.filter(|id| board.verdict(id).is_some()));
         checks.extend(backends.values().map(|backend| &backend.terms.check));
+        checks.retain(|check| !self.executor.is_role_probe(check));
 
         let mut gaps = Vec::new();
         for check in checks {
@@ -33,7 +34,7 @@ impl Agent {
             }
         }
         for (export, backend) in backends.iter().filter(|(_, backend)| backend.content.is_some()) {
-            if !self.desired.is_published(export) {
+            if !backend.follows_role && !self.desired.is_published(export) {
                 gaps.push(gap(&export.id(), &backend.terms.check));
             }
         }

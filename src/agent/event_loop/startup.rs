@@ -440,6 +440,8 @@ impl RunningAgent {
                 Drain::start(store.clone(), host.clone()),
                 ListWatch::new(store.leases_expire().then(|| store.clone())),
             ),
+            switchovers: Default::default(),
+            shared_jobs: crate::agent::shared_jobs::SharedJobs::new(store.clone(), host.clone()),
             state_dir,
             instance: folder.identity().instance,
             cluster: membership.status(),

@@ -45,6 +45,10 @@ impl HostSurroundings for AgentSurroundings<'_> {
         self.desired.source().deploy.as_ref().map(|deploy| deploy.id)
     }
 
+    fn deploy_for(&self, host: &HostName) -> Option<u64> {
+        self.deploys?.deploy_for(host)
+    }
+
     fn is_graph_whole(&self) -> bool {
         !self.desired.is_undecided() && self.desired.source().is_whole()
     }

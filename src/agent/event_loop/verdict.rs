@@ -81,6 +81,7 @@ impl Agent {
         let mut findings = self.desired.report().problems.findings.clone();
         findings.extend(self.publishing_problems());
         findings.extend(self.unprotected());
+        findings.extend(self.shared_jobs.missed_starts());
 
         HostFacts {
             replaced_store: self.exchange.tasks.exports.borrow().doubt.clone(),

@@ -58,7 +58,7 @@ impl Executor {
     }
 
     pub(in crate::agent) fn monitor_recorded_probes(&mut self) {
-        self.monitors.take_graph(&self.running.graph, self.services.recorded_probes());
+        self.monitors.take_graph(&self.running.graph, &self.services);
     }
 
     pub(in crate::agent) fn start_check_over(&mut self, check: &ResourceId) {

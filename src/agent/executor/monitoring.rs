@@ -12,14 +12,14 @@ use quorate_base::events::{self, Action, Kind, journal};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 use quorate_base::{secrets, task};
-use quorate_host::services::RecordedProbes;
+use quorate_host::services::HostServices;
 use quorate_protocol::verdict::{HostProblem, ProblemKind};
 use quorate_resources::engine::{Event, State, Timestamp, VertexView};
 use quorate_resources::graph::Graph;
 use quorate_resources::kind::health::{
     Alarm, Health, HealthBoard, MONITORED_KINDS, Monitor, MonitorLink, Verdict,
 };
-use quorate_resources::kind::{self, Resource, str_field};
+use quorate_resources::kind::{self, GraphView as _, Resource, str_field};
 
 /// A resource is flapping if it has become unhealthy this often within [`FLAPPING_WINDOW`].
 const FLAPPING_FAILURES: usize = 3;
@@ -34,6 +34,8 @@ pub(super) struct Monitors {
     reported: BTreeMap<ResourceId, (Alarm, Timestamp)>,
     /// The names of the probes that count as failed. This outlasts an edit, and the agent saves it.
     failed_probes: BTreeSet<String>,
+    /// The probes that ask whether this host is a primary. Their failure is no problem.
+    role_probes: BTreeSet<ResourceId>,
 }
 
 struct Running {
@@ -70,12 +72,20 @@ impl Monitors {
             running: BTreeMap::new(),
             reported: BTreeMap::new(),
             failed_probes: BTreeSet::new(),
+            role_probes: BTreeSet::new(),
         }
     }
 
     /// A resource keeps its monitor and its health unless its fields have changed. A service that
-    /// has not restarted yet keeps its `recorded` probes.
-    pub(super) fn take_graph(&mut self, graph: &Graph, recorded: &RecordedProbes) {
+    /// has not restarted yet keeps its recorded probes.
+    pub(super) fn take_graph(&mut self, graph: &Graph, services: &HostServices) {
+        self.role_probes = &graph.primary_probes() | &services.role_probes();
+        for id in &self.role_probes {
+            self.reported.remove(id);
+            self.failed_probes.remove(id.name());
+        }
+
+        let recorded = services.recorded_probes();
         let mut stopped = Vec::new();
         for (id, running) in &self.running {
             let is_current = match (recorded.get(id), graph.vertices.get(id)) {
@@ -190,7 +200,8 @@ impl Executor {
         }
         let mut recovered = Vec::new();
         let mut failed = Vec::new();
-        for id in self.monitors.running.keys() {
+        for id in self.monitors.running.keys().filter(|id| !self.monitors.role_probes.contains(id))
+        {
             let Some(verdict) = self.monitors.board.verdict(id) else { continue };
             let has_failed = self.engine.state_of(id) == Some(State::Failed);
             if has_failed && id.kind() == "probe" && self.monitors.board.is_confirmed(id) {
@@ -355,10 +366,17 @@ impl Executor {
         }
     }
 
+    pub(in crate::agent) fn is_role_probe(&self, id: &ResourceId) -> bool {
+        self.monitors.role_probes.contains(id)
+    }
+
     /// The health of a resource as users see it. A service that need not run has none.
     pub(in crate::agent) fn shown_health(&self, id: &ResourceId) -> Option<Health> {
         let fields = &self.monitors.running.get(id)?.fields;
-        let should_work = id.kind() != "svc" || str_field(fields, "state") == Some("running");
+        let should_work = match id.kind() {
+            "svc" => str_field(fields, "state") == Some("running"),
+            _ => !self.is_role_probe(id),
+        };
         should_work.then(|| self.monitors.board.of(id))
     }
 }

@@ -116,7 +116,7 @@ impl Request {
                 continue;
             }
             needs_purge |= rule.gather.is_none();
-            names.insert(&*rule.id);
+            names.insert(&**rule.maker());
             // After a removal, no collected resource leads to these.
             for reference in rule.notify.iter().chain(&rule.before) {
                 match reference {

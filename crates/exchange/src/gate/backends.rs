@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::exchange::publish::plan::{self, Sealing};
 use crate::exchange::{Address, Policy};
+use crate::turns::of_kind;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, HealthTerms};
 use quorate_resources::graph::{Graph, Program, ResourceSpec};
+use quorate_resources::kind::primary;
 use quorate_resources::kind::puppet::PUPPET;
 use quorate_template::matching::{ThisHost, is_among};
 
@@ -16,6 +18,9 @@ pub struct Backend {
     pub terms: HealthTerms,
     /// The resources that must not restart or stop while collectors use the export.
     pub services: BTreeSet<ResourceId>,
+    /// Whether its check is the `primary` of a service. Such an export says nothing about health,
+    /// and no drain withdraws it.
+    pub follows_role: bool,
     /// What to publish. With `None`, the store keeps the version that it has.
     pub content: Option<ExportContent>,
     /// The declared export that says who may read this one. That is another one after a rename.
@@ -70,15 +75,19 @@ pub fn declared(program: &Program, me: &ThisHost, graph: &Graph) -> (Backends, B
             others.insert(export.address(&me.host));
             continue;
         };
-        let services = match &terms.services {
-            Some(named) => named.iter().cloned().collect(),
-            None => nearest_services(vec![&terms.check, &spec.id], &before),
+        let owner = of_kind(graph, "svc")
+            .find(|unit| primary::probe("svc", &unit.fields).as_ref() == Some(&terms.check));
+        let services = match (owner, &terms.services) {
+            (Some(owner), _) => BTreeSet::from([owner.id.clone()]),
+            (None, Some(named)) => named.iter().cloned().collect(),
+            (None, None) => nearest_services(vec![&terms.check, &spec.id], &before),
         };
         let declared_as = export.address(&me.host);
         let is_sealed = export.sealing != Sealing::Open;
         let content =
             Some(ExportContent { fields: export.fields, labels: export.labels, is_sealed });
         backends.entry(declared_as.clone()).or_insert(Backend {
+            follows_role: owner.is_some(),
             terms,
             services,
             content,

@@ -96,6 +96,12 @@ pub struct ServiceStanding {
     /// that it is alive. An agent before generation 3 does not.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub answers_roll_calls: bool,
+    /// Whether the probe in the service's `primary` passes.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_primary: bool,
+    /// For a service with a primary: the host's deploy, once that needs no further turn.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub finished_deploy: Option<u64>,
     /// The last change with which the service has worked.
     pub passed: Option<ServiceChange>,
     #[serde(skip_serializing_if = "Vec::is_empty")]

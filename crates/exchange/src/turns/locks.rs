@@ -8,7 +8,7 @@ use quorate_base::ident::ResourceId;
 use quorate_base::secrets;
 use quorate_resources::graph::{Graph, Vertex};
 use quorate_resources::kind::puppet::PUPPET;
-use quorate_resources::kind::restart_lock;
+use quorate_resources::kind::{GraphView as _, primary, restart_lock};
 
 /// The terms under which the hosts of a service take turns.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,10 +37,11 @@ pub fn service_locks(graph: &Graph, backends: &Backends) -> BTreeMap<ResourceId,
         };
         let is_backend = || backends.values().any(|backend| backend.services.contains(id));
         let min_up = restart_lock::min_up(fields);
+        let has_primary = primary::probe(id.kind(), fields).is_some();
         let name = match restart_lock::of(id.kind(), fields) {
             _ if vertex.meta.noop || restart_lock::is_off(fields) => continue,
             Some(name) => name.to_owned(),
-            None if min_up.is_some() || is_backend() || is_probed() => {
+            None if min_up.is_some() || has_primary || is_backend() || is_probed() => {
                 let unnamed = || format!("{}.{}", id.kind(), id.name());
                 graph.default_locks.get(id).cloned().unwrap_or_else(unnamed)
             }
@@ -57,11 +58,14 @@ pub struct Neighbours<'g> {
     after: BTreeMap<&'g ResourceId, Vec<&'g ResourceId>>,
     /// With `true`, the earlier resource notifies the later one.
     before: BTreeMap<&'g ResourceId, Vec<(&'g ResourceId, bool)>>,
+    /// They check no service, wherever they stand.
+    primary_probes: BTreeSet<ResourceId>,
 }
 
 impl<'g> Neighbours<'g> {
     pub fn of(graph: &'g Graph) -> Self {
-        let mut all = Neighbours::default();
+        let mut all =
+            Neighbours { primary_probes: graph.primary_probes(), ..Neighbours::default() };
         for ((from, to), edge) in graph.edges.iter().filter(|(_, edge)| !edge.is_written_order()) {
             all.after.entry(from).or_default().push(to);
             all.before.entry(to).or_default().push((from, edge.notify));
@@ -111,7 +115,7 @@ impl<'g> Neighbours<'g> {
                 }
             }
         }
-        seen.retain(|id| id.kind() == "probe");
+        seen.retain(|id| id.kind() == "probe" && !self.primary_probes.contains(id));
         seen
     }
 }

@@ -43,6 +43,9 @@ pub struct ServiceReport {
     /// Whether the host is down by itself, so that `min_up` does not hold it back.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_down: bool,
+    /// Whether the host is the service's primary, and healthy.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_primary: bool,
     /// Whether a refresh is a reload.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub reloads: bool,
@@ -62,6 +65,10 @@ pub struct ServiceReport {
 impl TurnReport {
     pub fn has_failed_turn(&self) -> bool {
         self.services.iter().any(|service| service.has_failed)
+    }
+
+    pub fn has_primary(&self) -> bool {
+        self.services.iter().any(|service| service.is_primary)
     }
 
     pub fn symptoms(&self) -> impl Iterator<Item = &String> {

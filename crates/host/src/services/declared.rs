@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use sha2::{Digest as _, Sha256};
 
-use super::record::{Definitions, RecordedExport, RecordedTemplate, fields_to_json, resource_id};
+use super::record::{
+    Definitions, RecordedExport, RecordedProbe, RecordedTemplate, fields_to_json, resource_id,
+};
 use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::secrets;
 use quorate_base::spec::Value;
@@ -19,7 +21,9 @@ use quorate_resources::graph::{Graph, Origin, Vertex};
 use quorate_resources::kind::ledger::UNDO;
 use quorate_resources::kind::puppet::PUPPET;
 use quorate_resources::kind::restart_lock::{self, is_term};
-use quorate_resources::kind::{gives_access, private, probe_fall, probe_timeout, str_field};
+use quorate_resources::kind::{
+    gives_access, primary, private, probe_fall, probe_timeout, str_field,
+};
 
 /// The number of hex digits in a digest. It only has to tell a few versions apart.
 const DIGEST_DIGITS: usize = 16;
@@ -40,6 +44,8 @@ pub(super) struct Service {
     pub(super) parts: BTreeMap<ResourceId, PartRole>,
     /// The undos in the graph. Each has the name of the resource that it undoes.
     pub(super) undos: BTreeSet<ResourceId>,
+    /// The command that hands the role of the primary over.
+    pub(super) switchover: Option<String>,
     /// The site wants the service stopped.
     pub(super) stays_stopped: bool,
     /// An `exec` without a probe or an export, such as a migration. Only its command takes turns.
@@ -128,7 +134,9 @@ fn describe<'g>(
         }
     }
     for (address, backend) in backends.iter().filter(|(_, backend)| backend.services.contains(id)) {
-        checks.insert(&backend.terms.check);
+        if !backend.follows_role {
+            checks.insert(&backend.terms.check);
+        }
         service.definitions.exports.push(RecordedExport::of(address, backend));
     }
     if state == Some("running") {
@@ -150,6 +158,14 @@ fn describe<'g>(
         let probe = vertex.filter(repeats);
         let fields = probe.filter(|probe| probe.receives.is_empty()).map(|probe| &probe.fields);
         service.definitions.checks.insert(check.to_string(), fields.map(fields_to_json));
+    }
+
+    let role_probe = primary::probe(id.kind(), &head.fields);
+    if let Some(probe) = role_probe.and_then(|probe| graph.vertices.get(&probe)) {
+        let recorded =
+            RecordedProbe { id: probe.id.to_string(), fields: fields_to_json(&probe.fields) };
+        service.definitions.primary = Some(recorded);
+        service.switchover = primary::switchover_command(&head.fields).map(str::to_owned);
     }
 
     add_parts(&mut service, head, graph, neighbours, me);

@@ -113,6 +113,7 @@ struct DrainFailure {
 impl Passage {
     fn affects(&self, backend: &Backend) -> bool {
         !self.is_reload
+            && !backend.follows_role
             && self.service.as_ref().is_none_or(|service| backend.services.contains(service))
     }
 
@@ -389,7 +390,13 @@ impl Gate {
 
     /// Whether an export that the site declares with `while` is withdrawn.
     pub fn is_drained(&self) -> bool {
-        self.backends.keys().any(|export| self.offers.get(export) == Some(&Offer::Withdraw))
+        self.offers_by_health().any(|offer| offer == Offer::Withdraw)
+    }
+
+    /// It is no fault that a replica lacks the exports of the primary.
+    fn offers_by_health(&self) -> impl Iterator<Item = Offer> {
+        let backends = self.backends.iter().filter(|(_, backend)| !backend.follows_role);
+        backends.filter_map(|(export, _)| self.offers.get(export).copied())
     }
 
     /// Whether a step has nothing to decide.
@@ -469,13 +476,13 @@ impl Gate {
 
     /// Whether [`Gate::export_reasons`] has any.
     pub fn withholds_exports(&self) -> bool {
-        self.offers.values().any(|offer| *offer != Offer::Publish)
+        self.offers_by_health().any(|offer| offer != Offer::Publish)
     }
 
     /// Says why exports are not published as the site declares them.
     pub(super) fn export_reasons(&self, host: &dyn HostSurroundings) -> Vec<WaitReason> {
         let mut all = Vec::new();
-        for (export, backend) in &self.backends {
+        for (export, backend) in self.backends.iter().filter(|(_, own)| !own.follows_role) {
             let check = &backend.terms.check;
             let services = listed(&backend.services);
             let cause = self.passages.iter().find(|(_, passage)| passage.withdraws(backend));

@@ -58,7 +58,8 @@ impl TrackedService {
             return Some(TurnWait::Lock(Wait::Asking));
         };
 
-        let own = self.exports();
+        // An export that follows the role of the primary goes down with the service too.
+        let own = Vec::from_iter(self.in_effect().exports.iter().map(|own| own.address(host.name)));
         let is_healthy = |entry: &Address| match states.get(&entry.from) {
             Some(state) => *state == PeerState::Healthy,
             None if entry.from == *host.name => !own.contains(entry),

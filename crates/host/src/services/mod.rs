@@ -6,6 +6,7 @@
 //! | `declared` | which resources of a graph make up a service |
 //! | `turns`, `tracked`, `rules` | when a service gets its turn, and whether that has passed |
 //! | `peers`, `min_up`, `last_entry` | how the other hosts are, and whether they can stand in |
+//! | `primary` | when the primary of a service may hand its role over, and restart |
 //! | `leaving` | when a service that the site has taken from this host may stop |
 //! | `stops` | when a change counts as failed on this host, and when that ends |
 //! | `gate` | which exports are published, and when a drain is over |
@@ -23,6 +24,7 @@ mod leaving;
 mod locker;
 mod min_up;
 mod peers;
+mod primary;
 mod reasons;
 mod record;
 mod rules;
@@ -38,6 +40,7 @@ use std::time::Duration;
 pub use self::gate::{DrainReport, Gate, Offer, Round, Subject};
 pub use self::held_runs::{EndedRun, HeldRuns, RunFate, RunTerms};
 pub use self::locker::{Demand, LockEvent, LockRequest, LockWish, Locker};
+pub use self::primary::SwitchoverRequest;
 use self::record::SavedServices;
 use self::turns::{TurnEffect, Turns};
 use self::view::HostView;
@@ -74,6 +77,8 @@ pub enum ServiceEffect {
     /// Send this request, and answer with [`LockEvent::Answered`].
     Request(LockRequest),
     Drained(DrainReport),
+    /// Carry this out, and answer with [`HostServices::end_switchover`].
+    SwitchOver(SwitchoverRequest),
     /// The host has taken or lost a lock, as the text says.
     LocksChanged {
         has_gained: bool,
@@ -189,6 +194,28 @@ impl HostServices {
         self.gate.hear(round, collectors);
     }
 
+    /// `Ok` says that the host is not the primary now.
+    pub fn end_switchover(
+        &mut self,
+        now: Duration,
+        service: &ResourceId,
+        result: Result<(), String>,
+    ) {
+        // The exports that follow the role must not wait for `fall` failed checks.
+        let probe = self.turns.end_switchover(now, service, result);
+        self.effects.extend(probe.map(ServiceEffect::StartOver));
+    }
+
+    /// Ends the delay after a failed switchover.
+    pub fn retry_switchovers(&mut self) {
+        self.turns.retry_switchovers();
+    }
+
+    /// The probes that tell whether this host is a primary. They say nothing about its health.
+    pub fn role_probes(&self) -> BTreeSet<ResourceId> {
+        self.turns.role_probes().collect()
+    }
+
     /// Notes that the host has finished its change of the graph.
     pub fn forget_retired_exports(&mut self) {
         self.gate.forget_retired();
@@ -298,6 +325,9 @@ impl HostServices {
                 }
                 TurnEffect::Finished => {}
                 TurnEffect::Drained(report) => self.effects.push(ServiceEffect::Drained(report)),
+                TurnEffect::SwitchOver(request) => {
+                    self.effects.push(ServiceEffect::SwitchOver(request))
+                }
             }
         }
     }

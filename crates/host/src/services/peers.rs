@@ -125,6 +125,29 @@ impl<'a> LockPeers<'a> {
         self.passed().all(|passed| passed.is_newer_than(change))
     }
 
+    pub(super) fn have_primary(&self) -> bool {
+        self.current().any(|(_, service)| service.is_primary)
+    }
+
+    /// The hosts that are about to take this deploy, and need a turn for it. The primary of any
+    /// service is none of them, because two such hosts would wait for each other.
+    pub(super) fn replicas_without(&self, deploy: u64) -> Vec<HostName> {
+        let around = self.host.around;
+        let mut replicas = Vec::new();
+        for (name, own) in self.current().filter(|(_, own)| own.counts() && !own.is_command) {
+            let has_primary = self.table.standings[name].services.iter().any(|any| any.is_primary);
+            let is_present = !own.is_paused && !self.is_offline(name);
+            if is_present
+                && !has_primary
+                && around.deploy_for(name) == Some(deploy)
+                && own.finished_deploy != Some(deploy)
+            {
+                replicas.push(name.clone());
+            }
+        }
+        replicas
+    }
+
     /// Whether a rule keeps one of them from its turn.
     pub(super) fn is_any_blocked(&self) -> bool {
         self.current().any(|(_, service)| service.is_blocked)

@@ -73,6 +73,10 @@ impl HostServices {
             vertex.is_some_and(|vertex| str_field(&vertex.fields, "state") != Some("stopped"))
         };
         let backends = self.gate.backends().values().filter(|backend| backend.content.is_some());
+        // One failed check is answer enough to the question whether this host is the primary.
+        let backends = backends.filter(|backend| {
+            !backend.follows_role || host.health(&backend.terms.check) != CheckHealth::Undecided
+        });
         backends.map(|backend| &backend.terms.check).find(|check| {
             let is_decided = matches!(
                 host.health(check),

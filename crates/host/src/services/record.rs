@@ -32,9 +32,18 @@ pub(super) struct Definitions {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) probes: Option<String>,
     pub(super) exports: Vec<RecordedExport>,
+    /// The probe in `primary`. It is none of the `checks`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) primary: Option<RecordedProbe>,
     /// The templates of the parts that are gathered.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) templates: BTreeMap<String, RecordedTemplate>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct RecordedProbe {
+    pub(super) id: String,
+    pub(super) fields: JsonFields,
 }
 
 /// Whether two [digests of probes](Definitions::probes) are known to differ.
@@ -46,6 +55,8 @@ pub(super) fn are_other_probes(one: &Option<String>, other: &Option<String>) -> 
 pub(super) struct RecordedTemplate {
     fields: JsonFields,
     bindings: Option<Bindings>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    has_lists: bool,
 }
 
 impl RecordedTemplate {
@@ -54,12 +65,17 @@ impl RecordedTemplate {
         RecordedTemplate {
             fields: fields.collect(),
             bindings: template.bindings.as_deref().cloned(),
+            has_lists: template.has_lists,
         }
     }
 
     pub(super) fn template(&self) -> GatherTemplate {
         let fields = self.fields.iter().map(|(name, value)| (name.clone(), value_from_json(value)));
-        GatherTemplate { fields: fields.collect(), bindings: self.bindings.clone().map(Into::into) }
+        GatherTemplate {
+            fields: fields.collect(),
+            bindings: self.bindings.clone().map(Into::into),
+            has_lists: self.has_lists,
+        }
     }
 
     /// What a digest must cover. Each bound text is a field of its own, because a secret could not
@@ -89,6 +105,9 @@ pub(super) struct RecordedExport {
     kind: String,
     name: String,
     pub(super) check: String,
+    /// See [`Backend::follows_role`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) follows_role: bool,
     /// `None` if an earlier agent has kept them off the disk. Only the store has them then.
     fields: Option<JsonFields>,
     labels: BTreeMap<String, String>,
@@ -104,6 +123,7 @@ impl RecordedExport {
             kind: address.kind.clone(),
             name: address.name.clone(),
             check: backend.terms.check.to_string(),
+            follows_role: backend.follows_role,
             fields: content.map(|content| fields_to_json(&content.fields)),
             labels: content.map(|content| content.labels.clone()).unwrap_or_default(),
             is_sealed: content.is_some_and(|content| content.is_sealed),

@@ -1,4 +1,4 @@
-//! Rules 3 to 6 of [`super::turns`]: which services take a turn together, and whether the standing
+//! Rules 3 to 7 of [`super::turns`]: which services take a turn together, and whether the standing
 //! of the other hosts lets them queue for their locks.
 
 use std::collections::BTreeSet;
@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::gate::Gate;
 use super::locker::LockWish;
 use super::peers::LockPeers;
+use super::primary::{SwitchoverRequest, SwitchoverStage};
 use super::tracked::{Condition, TrackedService};
 use super::turn_wait::TurnWait;
 use super::view::HostView;
@@ -56,6 +57,7 @@ impl<'a> TurnRules<'a> {
         let mut obstacle = members.iter().find_map(|member| self.stop(member));
         obstacle = obstacle.or_else(|| members.iter().find_map(|own| self.doubt(own)));
         obstacle = obstacle.or_else(|| members.iter().find_map(|own| self.failed_test(own)));
+        obstacle = obstacle.or_else(|| members.iter().find_map(|own| self.replicas_first(own)));
 
         // Rule 6: a restart that is due anyway does not wait with the change.
         let has_change = obstacle.is_none() || !tracked.can_restart_without_change(self.host);
@@ -125,6 +127,16 @@ impl<'a> TurnRules<'a> {
         tracked.is_trial_in_doubt(self.host).then_some(TurnWait::Doubt)
     }
 
+    fn replicas_first(&self, tracked: &'a TrackedService) -> Option<TurnWait> {
+        tracked.wait_for_replicas(&self.peers(tracked)?, self.host)
+    }
+
+    /// The switchover that must still come before the turn of a service.
+    pub(super) fn switchover(&self, tracked: &'a TrackedService) -> Option<SwitchoverRequest> {
+        let request = tracked.switchover_request(&self.peers(tracked)?, self.host)?;
+        (tracked.switchover.stage != SwitchoverStage::Done).then_some(request)
+    }
+
     pub(super) fn min_up(&self, tracked: &'a TrackedService) -> Option<TurnWait> {
         self.peers(tracked)?;
         tracked.wait_for_min_up(&BTreeSet::new(), self.host)
@@ -137,6 +149,9 @@ impl<'a> TurnRules<'a> {
         if !peers.is_turn_running()
             && let Some(wait) = tracked.wait_for_others(&BTreeSet::new(), self.host)
         {
+            return Some(wait);
+        }
+        if let Some(wait) = tracked.switchover_obstacle(self.now, &peers, self.host) {
             return Some(wait);
         }
 

@@ -8,6 +8,7 @@ use super::declared::{PartRole, Service};
 use super::gate::{Gate, Offer, Subject};
 use super::min_up::Outages;
 use super::peers::LockPeers;
+use super::primary::Switchover;
 use super::record::{
     Definitions, ServiceRecord, Turn, TurnStage, are_other_probes, fields_from_json, resource_id,
 };
@@ -71,6 +72,7 @@ pub(super) struct TrackedService {
     /// Since when the service is healthy with a change that it has stopped.
     pub(super) healthy_since: Option<Duration>,
     pub(super) outages: Outages,
+    pub(super) switchover: Switchover,
     /// When the checks after a reload begin. Until then, an old worker may answer them.
     checks_begin: Option<Duration>,
     /// The last [`super::HeldRuns::refresh_count`].
@@ -102,6 +104,7 @@ impl TrackedService {
             wants_since: None,
             healthy_since: None,
             outages: Outages::default(),
+            switchover: Switchover::default(),
             checks_begin: None,
             refresh_count: 0,
             is_restart_requested: false,
@@ -138,6 +141,9 @@ impl TrackedService {
         }
         if self.service == service && !self.is_revised {
             return;
+        }
+        if self.service.switchover != service.switchover {
+            self.switchover.forget_failure();
         }
         self.is_leaving = false;
         self.record.min_up = service.min_up;
@@ -218,7 +224,7 @@ impl TrackedService {
     }
 
     /// The definitions that the probes and exports follow.
-    fn in_effect(&self) -> &Definitions {
+    pub(super) fn in_effect(&self) -> &Definitions {
         self.record.running.as_ref().unwrap_or(&self.service.definitions)
     }
 
@@ -236,7 +242,7 @@ impl TrackedService {
         self.checks = self.in_effect().checks.keys().map(|check| resource_id(check)).collect();
         let may_stay = self.successor_export(me).is_some();
         let mut exports = Vec::new();
-        for export in &self.in_effect().exports {
+        for export in self.in_effect().exports.iter().filter(|own| !own.follows_role) {
             let address = export.address(me);
             if may_stay || self.declares(&address) {
                 exports.push((address, resource_id(&export.check)));
@@ -280,6 +286,7 @@ impl TrackedService {
 
             let mut backend = Backend { content: export.content(), ..declared.clone() };
             backend.terms.check = resource_id(&export.check);
+            backend.follows_role = export.follows_role;
             backends.insert(address, backend);
         }
     }
@@ -301,6 +308,9 @@ impl TrackedService {
             if let Some(fields) = fields {
                 probes.insert(resource_id(check), Some(fields_from_json(fields)));
             }
+        }
+        if let Some(probe) = &running.primary {
+            probes.insert(resource_id(&probe.id), Some(fields_from_json(&probe.fields)));
         }
         probes
     }
@@ -460,7 +470,10 @@ impl TrackedService {
     pub(super) fn timers(&self) -> impl Iterator<Item = Duration> {
         let head_start = self.wants_since.map(|since| since + HEAD_START);
         let proof = self.healthy_since.map(|since| since + self.service.probe_timeout);
-        [head_start, proof, self.checks_begin].into_iter().chain(self.outages.timers()).flatten()
+        [head_start, proof, self.checks_begin, self.switchover.retry_at()]
+            .into_iter()
+            .chain(self.outages.timers())
+            .flatten()
     }
 
     pub(super) fn checks(&self) -> &[ResourceId] {
@@ -978,6 +991,8 @@ impl TrackedService {
                 Some(min_up) => min_up > 0,
                 None => !self.service.is_command,
             },
+            is_primary: self.is_primary(host),
+            finished_deploy: self.finished_deploy(host),
             is_command: self.service.is_command,
             is_lost: self.service.stays_stopped,
             ..standing
@@ -1002,6 +1017,7 @@ impl TrackedService {
             reloads: self.service.parts.keys().any(|part| self.is_reloaded(part)),
             has_failed: self.has_failed_turn(),
             serves: self.is_healthy(host),
+            is_primary: self.is_primary(host) && self.may_be_healthy(host),
             probe_timeout_seconds: self.service.probe_timeout.as_secs(),
             ..ServiceReport::default()
         };

@@ -42,6 +42,13 @@ pub(super) enum TurnWait {
     /// This other host has taken the change, and it is not known that it works there.
     Unproven(HostName),
     UnhealthyHostFirst(HostName),
+    /// This host is the primary, and these others lack the release.
+    ReplicasFirst(Vec<HostName>),
+    /// This host is the primary, and no other could take that role.
+    NoReplica(Vec<DownHost>),
+    Switchover,
+    /// The last switchover has failed, as the text says.
+    FailedSwitchover(String),
 }
 
 /// A host that does not count as up.
@@ -98,6 +105,9 @@ impl TurnWait {
                 | TurnWait::FailedDrain(_)
                 | TurnWait::Stopped { .. }
                 | TurnWait::Unproven(_)
+                | TurnWait::ReplicasFirst(_)
+                | TurnWait::NoReplica(_)
+                | TurnWait::FailedSwitchover(_)
         )
     }
 
@@ -119,6 +129,10 @@ impl TurnWait {
             TurnWait::OtherTurn(host) | TurnWait::UnhealthyHostFirst(host) => {
                 format!("{host} has had its turn")
             }
+            TurnWait::ReplicasFirst(_) => "the other hosts have the release".to_owned(),
+            TurnWait::NoReplica(_) => "a replica is healthy".to_owned(),
+            TurnWait::Switchover => "it is no longer the primary".to_owned(),
+            TurnWait::FailedSwitchover(_) => "a later switchover succeeds".to_owned(),
         }
     }
 
@@ -137,7 +151,14 @@ impl TurnWait {
             TurnWait::MinUp { down, .. } => {
                 advise_repair(down).unwrap_or_else(|| format!("A lower `min_up` or {}", release()))
             }
-            TurnWait::LastEntry { down, .. } => advise_repair(down).unwrap_or_else(release),
+            TurnWait::LastEntry { down, .. } | TurnWait::NoReplica(down) => {
+                advise_repair(down).unwrap_or_else(release)
+            }
+            TurnWait::FailedSwitchover(_) => format!(
+                "Correct `switchover`, or switch over by hand and run `quorate retry --on {me}`. \
+                 Or else {}",
+                release()
+            ),
             TurnWait::PausedCollector(host) => advise_resume(host),
             TurnWait::FailedDrain(_) => {
                 format!("Repair the collecting host, or else {}", release())
@@ -197,6 +218,16 @@ impl fmt::Display for TurnWait {
             }
             TurnWait::UnhealthyHostFirst(host) => {
                 write!(f, "waiting for {host}, which is unhealthy and goes first")
+            }
+            TurnWait::ReplicasFirst(hosts) => {
+                write!(f, "waiting for {}, because the primary restarts last", listed(hosts))
+            }
+            TurnWait::NoReplica(down) => {
+                write!(f, "waiting, because it is the primary, and {}", describe(down))
+            }
+            TurnWait::Switchover => f.write_str("waiting for its switchover"),
+            TurnWait::FailedSwitchover(text) => {
+                write!(f, "waiting, because its switchover has failed: {text}")
             }
         }
     }

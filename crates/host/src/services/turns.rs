@@ -12,6 +12,7 @@
 //!    lacks it. One that has not passed anywhere is tried on one unhealthy host at most.
 //! 6. A restart for a repair or a collected value does not wait with a change. A host that is cut
 //!    off needs no turn, and rules 4 and 5 apply only where the service has worked.
+//! 7. A healthy primary takes a release after the others, and hands its role over before it stops.
 //!
 //! An undo and a rename take turns too; see [`super::leaving`].
 //!
@@ -31,6 +32,7 @@ use super::declared::{self, Service};
 use super::gate::{DrainReport, Gate, Subject};
 use super::locker::{Demand, LockWish};
 use super::peers::LockPeers;
+use super::primary::{SwitchoverRequest, SwitchoverStage};
 use super::record::{
     RecordedExport, SavedServices, ServiceRecord, ServiceRecords, TurnStage, resource_id,
 };
@@ -80,6 +82,7 @@ pub(super) enum TurnEffect {
     /// A turn has passed or failed.
     Finished,
     Drained(DrainReport),
+    SwitchOver(SwitchoverRequest),
 }
 
 /// How the engine must treat the resources of the services.
@@ -383,7 +386,60 @@ impl Turns {
                 effects.extend(tracked.suspend_turn(host));
             }
         }
+        effects.extend(self.begin_switchovers(now, gate, host));
         effects
+    }
+
+    /// Rule 7: a switchover begins when the host has its locks, and nothing else is in the way.
+    fn begin_switchovers(
+        &mut self,
+        now: Duration,
+        gate: &Gate,
+        host: HostView<'_>,
+    ) -> Vec<TurnEffect> {
+        let rules = self.rules(now, gate, host);
+        let is_due = |own: &&TrackedService| {
+            self.waits.get(&own.subject()) == Some(&TurnWait::Switchover)
+                && own.switchover.stage == SwitchoverStage::Idle
+        };
+        let requests =
+            Vec::from_iter(self.wanting().filter(is_due).filter_map(|own| rules.switchover(own)));
+
+        for tracked in self.services.values_mut() {
+            if tracked.wants_since.is_none() {
+                tracked.switchover.forget_failure();
+            }
+            let keeps_place = tracked.wants_since.is_some()
+                && tracked.service.lock.iter().any(|lock| host.has_lock(lock));
+            if requests.iter().any(|request| request.service == tracked.id) {
+                tracked.switchover.stage = SwitchoverStage::Running;
+            } else if tracked.switchover.stage == SwitchoverStage::Done && !keeps_place {
+                tracked.switchover.stage = SwitchoverStage::Idle;
+            }
+        }
+        requests.into_iter().map(TurnEffect::SwitchOver).collect()
+    }
+
+    /// Returns the probe whose result is now outdated.
+    pub(super) fn end_switchover(
+        &mut self,
+        now: Duration,
+        service: &ResourceId,
+        result: Result<(), String>,
+    ) -> Option<ResourceId> {
+        let tracked = self.services.get_mut(service)?;
+        let probe = tracked.role_probe_id().filter(|_| result.is_ok());
+        tracked.switchover.end(now, result);
+        probe
+    }
+
+    pub(super) fn retry_switchovers(&mut self) {
+        self.services.values_mut().for_each(|tracked| tracked.switchover.forget_failure());
+    }
+
+    /// Also those that a service keeps until its restart.
+    pub(super) fn role_probes(&self) -> impl Iterator<Item = ResourceId> {
+        self.services.values().filter_map(TrackedService::role_probe_id)
     }
 
     /// Notes which services want a turn, and which commands belong to one.
@@ -495,10 +551,11 @@ impl Turns {
             if obstacle.as_ref().is_some_and(TurnWait::can_be_overridden) {
                 blocked.extend(wish.locks.iter().cloned());
             }
-            let mut roll_call = None;
+            let mut last_wait = None;
             if obstacle.is_none() {
                 if gate.is_locking(&subject) {
-                    roll_call = self.roll_call(&subject, &wish, &rules);
+                    last_wait = self.roll_call(&subject, &wish, &rules);
+                    last_wait = last_wait.or_else(|| self.switchover_wait(&subject, &rules));
                 }
                 demand.wanted.push(wish);
             }
@@ -507,7 +564,7 @@ impl Turns {
                 (_, Some(wait @ (Wait::Held { .. } | Wait::Store(_)))) => {
                     Some(TurnWait::Lock(wait))
                 }
-                (obstacle, lock_wait) => obstacle.or(lock_wait.map(TurnWait::Lock)).or(roll_call),
+                (obstacle, lock_wait) => obstacle.or(lock_wait.map(TurnWait::Lock)).or(last_wait),
             };
             waits.extend(wait.map(|wait| (subject, self.hide_undeclared_lock(wait))));
         }
@@ -541,6 +598,13 @@ impl Turns {
             has_lock && goes_down
         };
         self.services.values().filter(is_concerned).find_map(|own| rules.roll_call(own, is_turn))
+    }
+
+    /// The services of one turn wait together, so that none is drained for a failing switchover.
+    fn switchover_wait<'a>(&'a self, subject: &Subject, rules: &TurnRules<'a>) -> Option<TurnWait> {
+        let tracked = self.wanting().find(|own| own.subject() == *subject)?;
+        let members = rules.plan(tracked).members;
+        members.iter().any(|own| rules.switchover(own).is_some()).then_some(TurnWait::Switchover)
     }
 
     /// The service whose lock this is, if the site does not name that lock.
@@ -622,6 +686,7 @@ impl Turns {
                 tracked.stage() == Some(TurnStage::Away) && !gate.has_asked(&Subject::Maintenance);
             let waits = self.waits.keys().any(|subject| tracked.depends_on(subject));
             if tracked.stage() == Some(TurnStage::Changing)
+                || tracked.switchover.stage == SwitchoverStage::Running
                 || ((tracked.is_in_turn() || is_returning) && !waits)
             {
                 locks.extend(tracked.service.lock.clone());
@@ -720,7 +785,9 @@ impl Turns {
 fn report_wait(wait: &TurnWait, report: &mut TurnReport, host: HostView<'_>) {
     let mut needed = Vec::new();
     match wait {
-        TurnWait::MinUp { down, .. } => needed.extend(down.iter().map(|own| &own.name)),
+        TurnWait::MinUp { down, .. } | TurnWait::NoReplica(down) => {
+            needed.extend(down.iter().map(|own| &own.name))
+        }
         TurnWait::LastEntry { collector, down, .. } => {
             needed.extend(down.iter().map(|own| &own.name));
             report.awaits.insert(collector.to_string());
@@ -734,8 +801,14 @@ fn report_wait(wait: &TurnWait, report: &mut TurnReport, host: HostView<'_>) {
         | TurnWait::PausedCollector(_)
         | TurnWait::FailedDrain(_)
         | TurnWait::Unproven(_)
+        | TurnWait::ReplicasFirst(_)
+        | TurnWait::FailedSwitchover(_)
         | TurnWait::UnhealthyHostFirst(_) => {}
-        TurnWait::Lock(_) | TurnWait::FirstCheck | TurnWait::Doubt | TurnWait::RollCall(_) => {
+        TurnWait::Lock(_)
+        | TurnWait::FirstCheck
+        | TurnWait::Doubt
+        | TurnWait::RollCall(_)
+        | TurnWait::Switchover => {
             return;
         }
     }
@@ -744,6 +817,7 @@ fn report_wait(wait: &TurnWait, report: &mut TurnReport, host: HostView<'_>) {
     report.is_blocked |= match wait {
         // A host that is online finds out by itself whether its change works.
         TurnWait::Unproven(other) => host.around.is_online(other) == Some(false),
+        TurnWait::ReplicasFirst(_) => false,
         wait => wait.can_be_overridden(),
     };
     for name in needed.into_iter().take(NEEDED_HOSTS_MAX) {

@@ -39,6 +39,8 @@ pub enum CheckHealth {
 /// What the agent knows besides its engine: its site, its monitors and the store.
 pub trait HostSurroundings {
     fn deploy(&self) -> Option<u64>;
+    /// The deploy that the store has for a host, whether that has taken it or not.
+    fn deploy_for(&self, host: &HostName) -> Option<u64>;
     /// Whether the graph has all that the site declares.
     fn is_graph_whole(&self) -> bool;
     /// Whether the host undoes a deploy that has cut it off from the store.

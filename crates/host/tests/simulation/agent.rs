@@ -55,6 +55,19 @@ impl Monitor {
         Monitor { port, tally, is_checked: false, has_passed: false }
     }
 
+    /// Returns whether the health has changed.
+    fn check(&mut self, passes: bool) -> bool {
+        let before = self.health();
+        self.is_checked = true;
+        if passes {
+            self.tally.pass();
+            self.has_passed = true;
+        } else {
+            self.tally.fail(true);
+        }
+        self.health() != before
+    }
+
     fn health(&self) -> CheckHealth {
         match self.tally.health() {
             Health::Healthy if self.has_passed => CheckHealth::Confirmed,
@@ -70,6 +83,9 @@ impl Monitor {
 #[derive(Default)]
 struct Knowledge {
     deploy: Option<u64>,
+    deploys: BTreeMap<HostName, u64>,
+    /// The monitor of `probe[role]`, which says nothing about health.
+    role: Option<Monitor>,
     monitors: BTreeMap<ResourceId, Monitor>,
     is_published: bool,
     /// `None` while the store does not answer.
@@ -82,6 +98,10 @@ struct Knowledge {
 impl HostSurroundings for Knowledge {
     fn deploy(&self) -> Option<u64> {
         self.deploy
+    }
+
+    fn deploy_for(&self, host: &HostName) -> Option<u64> {
+        self.deploys.get(host).copied()
     }
 
     fn is_graph_whole(&self) -> bool {
@@ -110,7 +130,8 @@ impl HostSurroundings for Knowledge {
     }
 
     fn health(&self, check: &ResourceId) -> CheckHealth {
-        self.monitors.get(check).map_or(CheckHealth::Unmonitored, Monitor::health)
+        let monitor = if is_role(check) { self.role.as_ref() } else { self.monitors.get(check) };
+        monitor.map_or(CheckHealth::Unmonitored, Monitor::health)
     }
 
     fn is_published(&self, _: &Address) -> bool {
@@ -161,6 +182,8 @@ pub(super) struct Agent {
     /// The news of the store that are on their way. `None` without a watch.
     inbox: Option<Vec<Batch>>,
     request: Option<LockRequest>,
+    /// The service whose switchover is under way.
+    pub(super) switchover: Option<ResourceId>,
     is_pausing_requests: bool,
     pause: Option<bool>,
     /// Like the real loop, the agent decides only after an event.
@@ -181,6 +204,10 @@ pub(super) struct Round<'a> {
 
 /// The agent has died between two effects.
 pub(super) struct Crash;
+
+fn is_role(probe: &ResourceId) -> bool {
+    probe.name() == "role"
+}
 
 fn service_name(id: &ResourceId) -> &'static str {
     if id.name() == "side" { "side" } else { "app" }
@@ -208,6 +235,7 @@ impl Agent {
             has_claim: false,
             inbox: None,
             request: None,
+            switchover: None,
             is_pausing_requests: false,
             pause: None,
             has_news: true,
@@ -219,18 +247,15 @@ impl Agent {
 
     /// One check of each monitor.
     pub(super) fn check(&mut self, machine: &Machine, cluster: &Cluster, is_cluster_whole: bool) {
+        if cluster.shape.has_primary {
+            let monitor = self.known.role.get_or_insert_with(|| Monitor::new(0, false));
+            self.has_news |= monitor.check(cluster.is_primary(&machine.name));
+        }
         for (id, monitor) in &mut self.known.monitors {
-            let before = monitor.health();
             let service = service_name(id);
             let has_port = service == "side" || machine.port() == Some(monitor.port as usize);
-            monitor.is_checked = true;
-            if machine.works(service, cluster) && has_port && is_cluster_whole {
-                monitor.tally.pass();
-                monitor.has_passed = true;
-            } else {
-                monitor.tally.fail(true);
-            }
-            self.has_news |= monitor.health() != before;
+            self.has_news |=
+                monitor.check(machine.works(service, cluster) && has_port && is_cluster_whole);
         }
     }
 
@@ -253,6 +278,7 @@ impl Agent {
     }
 
     pub(super) fn retry(&mut self) {
+        self.services.retry_switchovers();
         self.feed(Event::Revive);
     }
 
@@ -307,6 +333,10 @@ impl Agent {
         self.known.removed.clone_from(&cluster.removed);
         if !cluster.is_stalled && self.known.lists != cluster.lists {
             self.known.lists.clone_from(&cluster.lists);
+            self.has_news = true;
+        }
+        if !cluster.is_stalled && self.known.deploys != cluster.deploys {
+            self.known.deploys.clone_from(&cluster.deploys);
             self.has_news = true;
         }
         if machine.has_old_agent {
@@ -383,7 +413,7 @@ impl Agent {
         probes.extend(self.services.recorded_probes().iter().map(|(id, own)| (id, own.as_ref())));
 
         for (id, fields) in probes {
-            let Some(fields) = fields else { continue };
+            let Some(fields) = fields.filter(|_| !is_role(id)) else { continue };
             let Some(Value::Int(port)) = fields.get("port") else { panic!("a probe has a port") };
             if let Some(number) = (*port as usize).checked_sub(site::WRONG_PORT) {
                 let version = Version { number, quality: Quality::Bad };
@@ -458,7 +488,7 @@ impl Agent {
             UNDO if id.name() == SHARED_FILE => Some(Ok(undo_shared_file(&run, round.machine))),
             UNDO => Some(undo_service(&run, &mut report, round)),
             "exec" | "svc" => refresh_service(&mut run, &mut report, round),
-            "probe" => match self.known.health(&id) {
+            "probe" if !is_role(&id) => match self.known.health(&id) {
                 CheckHealth::Confirmed | CheckHealth::Unmonitored => Some(Ok(Outcome::Unchanged)),
                 _ if !run.may_change => Some(Ok(Outcome::NotYet("no answer".to_owned()))),
                 _ if round.cluster.now < run.since + PROBE_TIMEOUT => None,
@@ -541,6 +571,10 @@ impl Agent {
                 self.run_graph(round, false);
             }
             ServiceEffect::Monitor => self.update_monitors(round),
+            ServiceEffect::SwitchOver(request) => self.switchover = Some(request.service),
+            ServiceEffect::StartOver(check) if is_role(&check) => {
+                self.known.role = Some(Monitor::new(0, true));
+            }
             ServiceEffect::StartOver(check) => {
                 self.known
                     .monitors

@@ -361,6 +361,12 @@ impl Judge {
                 let mut owed = machine.state.owed_refreshes.iter();
                 let is_migrated =
                     machine.files.get("unit").is_some_and(|unit| machine.migrated.contains(unit));
+                // The service itself may elect a host in the middle of its turn.
+                let skips_switchover = cluster.role.as_ref().is_some_and(|role| {
+                    role.primary == *name
+                        && role.elected_at + self.holding.of(name) + 1 < cluster.now
+                        && others().any(|other| !other.is_new && !other.is_removed)
+                });
                 // A service that is down anyway may restart with the files that it has.
                 if !was_healthy {
                     return Ok(());
@@ -385,6 +391,8 @@ impl Judge {
                         return Ok(());
                     }
                     "takes the quorum from its service"
+                } else if skips_switchover {
+                    "restarts as the primary"
                 } else if gate.is_some_and(|gate| !gate.is_drained()) {
                     "restarts without a drain"
                 } else if has_missed_drain {

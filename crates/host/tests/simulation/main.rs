@@ -13,6 +13,7 @@ mod faults;
 mod judge;
 mod machine;
 mod old_agent;
+mod primary;
 mod records;
 mod scenarios;
 mod site;
@@ -32,6 +33,7 @@ use self::balancer::Balancer;
 use self::deploys::Deployer;
 use self::judge::Judge;
 use self::machine::Machine;
+use self::primary::Role;
 use self::site::{Release, Shape, Version};
 use self::store::Store;
 
@@ -54,6 +56,10 @@ struct Cluster {
     /// The address of the primary database.
     database: usize,
     is_database_down: bool,
+    /// `None` until the service has elected a primary.
+    role: Option<Role>,
+    /// The deploy that the store has for each host.
+    deploys: BTreeMap<HostName, u64>,
     /// The exports in the store, each with the port that it names.
     exports: BTreeMap<HostName, usize>,
     /// The files of the balancer, which have `HOST:PORT` for each entry.
@@ -140,13 +146,14 @@ struct Shop {
 impl Shop {
     fn new(seed: u64, trace: Option<String>) -> Shop {
         let mut dice = Dice::new(seed);
-        let shape = Shape::new(&mut dice);
+        let mut shape = Shape::new(&mut dice);
+        shape.has_primary = shape.can_reload && seed.is_multiple_of(2);
         let count = match shape {
             Shape { is_clustered: true, .. } => [3, 3, 5][dice.index(3)],
             Shape { has_pools: true, .. } => 5,
             _ => 2 + dice.index(3),
         };
-        let old_agent = dice.one_in(4).then(|| dice.index(count));
+        let old_agent = dice.one_in(4).then(|| dice.index(count)).filter(|_| !shape.has_primary);
         let mut shop = Shop::with_hosts(dice, shape, count, trace);
         if let Some(at) = old_agent {
             shop.hosts[at].machine.has_old_agent = true;
@@ -163,6 +170,8 @@ impl Shop {
             is_at_risk: false,
             database: 1,
             is_database_down: false,
+            role: None,
+            deploys: BTreeMap::new(),
             exports: BTreeMap::new(),
             entries: String::new(),
             once_listed: BTreeSet::new(),
@@ -232,6 +241,9 @@ impl Shop {
 
     fn pass_second(&mut self) -> Result<(), String> {
         self.expire_leases();
+        if self.cluster.shape.has_primary {
+            self.keep_a_primary();
+        }
         let is_whole = !self.cluster.shape.is_clustered
             || self.hosts.iter().all(|host| host.machine.works("app", &self.cluster));
         for Host { machine, agent } in &mut self.hosts {
@@ -256,6 +268,13 @@ impl Shop {
         if self.cluster.trace.is_some() {
             news.iter()
                 .for_each(|batch| self.cluster.note(format_args!("{}", store::story(batch))));
+        }
+
+        if self.cluster.shape.has_primary {
+            let deploy_of = |own: &Host| {
+                (own.machine.name.clone(), self.deployer.deploy_for(&own.machine.name).id)
+            };
+            self.cluster.deploys = self.hosts.iter().map(deploy_of).collect();
         }
 
         let Host { machine, agent: slot } = &mut self.hosts[at];

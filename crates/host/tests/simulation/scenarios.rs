@@ -315,3 +315,49 @@ fn short_outage_of_the_database_starts_no_untried_release() {
     assert_eq!(shop.count_running(&release), 0);
     assert_eq!(shop.cluster.exports.len(), 2);
 }
+
+const WITH_PRIMARY: Shape = Shape {
+    has_primary: true,
+    can_reload: true,
+    is_clustered: false,
+    has_side: false,
+    has_migration: false,
+    has_template: false,
+    gathers_conf: false,
+    has_default_lock: true,
+    has_pools: false,
+};
+
+#[test]
+fn primary_restarts_last_with_and_without_steps() {
+    for seed in 0..12 {
+        let mut shop = Shop::settled(WITH_PRIMARY);
+        shop.dice = Dice::new(seed);
+        shop.deployer.uses_steps = true;
+        assert!(shop.cluster.is_primary(&shop.hosts[0].machine.name));
+
+        let release = shop.deploy_unit(Quality::Good);
+        shop.pass_until(|shop, _| shop.hosts[0].machine.files == release.files);
+        assert!(shop.runs(1, &release) && shop.runs(2, &release), "seed {seed}");
+        assert!(!shop.cluster.is_primary(&shop.hosts[0].machine.name));
+        shop.pass_until(|shop, _| shop.count_running(&release) == 3);
+    }
+}
+
+#[test]
+fn failed_switchover_stops_nothing_and_is_repeated() {
+    let mut shop = Shop::settled(WITH_PRIMARY);
+    shop.cluster.role.as_mut().unwrap().is_stuck = true;
+    let release = shop.deploy_unit(Quality::Good);
+    shop.pass(LONG_ENOUGH);
+
+    let primary = &shop.hosts[0].machine;
+    assert!(primary.runs(&Release::first(), &shop.cluster) && shop.cluster.is_reached(primary));
+    assert_eq!(primary.files, Release::first().files);
+    assert!(primary.report.as_ref().unwrap().turns.as_ref().unwrap().is_blocked);
+    assert_eq!(shop.count_running(&release), 2);
+
+    shop.cluster.role.as_mut().unwrap().is_stuck = false;
+    shop.pass(2 * LONG_ENOUGH);
+    assert_eq!(shop.count_running(&release), 3);
+}

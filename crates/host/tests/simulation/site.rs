@@ -53,6 +53,8 @@ pub(super) struct Shape {
     pub(super) has_default_lock: bool,
     /// The balancer has one list for the first two hosts, and one for the others.
     pub(super) has_pools: bool,
+    /// One host is the primary of `app`, which must be a unit then.
+    pub(super) has_primary: bool,
 }
 
 impl Shape {
@@ -67,6 +69,7 @@ impl Shape {
             gathers_conf: dice.one_in(3),
             has_default_lock: !is_clustered && dice.one_in(2),
             has_pools: !is_clustered && dice.one_in(4),
+            has_primary: false,
         }
     }
 
@@ -209,7 +212,13 @@ fn text(shape: Shape, release: &Release, host: &HostName) -> String {
     let mut commands = Vec::new();
     let mut probes = vec![probe("app", port, release.probe)];
     let mut values = Vec::new();
-    if shape.can_reload {
+    if shape.has_primary {
+        let terms = "primary: 'probe[role]', switchover: hand-over";
+        units.push(format!("{{name: app{}, {terms}}}", lock("app")));
+        probes.push(probe("role", port, Version::FIRST));
+        edges.push(edge(app, "probe[role]", false));
+        values.push("{name: primary, any: '1', export: {while: 'probe[role]'}}".to_owned());
+    } else if shape.can_reload {
         units.push(format!("{{name: app{}}}", lock("app")));
     } else {
         commands.push(command("app"));

@@ -255,6 +255,14 @@ impl GraphView for Graph {
         self.vertices.contains_key(id)
     }
 
+    fn primary_probes(&self) -> BTreeSet<ResourceId> {
+        let from_services = self.vertices.range(ResourceId::new("svc", "")..);
+        let services = from_services.take_while(|(id, _)| id.kind() == "svc");
+        services
+            .filter_map(|(id, own)| crate::kind::primary::probe(id.kind(), &own.fields))
+            .collect()
+    }
+
     fn notifying_paths(&self, id: &ResourceId) -> Vec<PathBuf> {
         let edges = self.edges.iter().filter(|((_, to), edge)| edge.notify && to == id);
         edges.filter_map(|((from, _), _)| self.vertices.get(from)?.resource.hints().path).collect()

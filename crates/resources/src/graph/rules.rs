@@ -70,6 +70,7 @@ impl RuleOrder {
             let later = order.entry(node).or_default();
             later.extend(rule.before.iter().chain(&rule.notify).map(Node::from));
             later.extend(rule.gather.as_ref().map(|gather| Node::Resource(gather.id.clone())));
+            later.extend(rule.list_of.clone().map(Node::Rule));
         }
         RuleOrder(order)
     }

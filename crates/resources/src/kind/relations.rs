@@ -100,6 +100,10 @@ pub trait GraphView: Send + Sync {
     fn notified_by(&self, _id: &ResourceId) -> Vec<ResourceId> {
         Vec::new()
     }
+    /// The probes that services name in `primary`.
+    fn primary_probes(&self) -> BTreeSet<ResourceId> {
+        BTreeSet::new()
+    }
     /// The `mode` that a resource declares for this path.
     fn mode_of(&self, _path: &Path) -> Option<&str> {
         None
@@ -302,6 +306,10 @@ impl InGraph {
     /// The ID of the resource.
     pub fn id(&self) -> &ResourceId {
         &self.id
+    }
+
+    pub(crate) fn is_primary_probe(&self) -> bool {
+        self.graph.primary_probes().contains(&self.id)
     }
 
     /// Says in the log and in the status why the run waits. The note ends with the run.

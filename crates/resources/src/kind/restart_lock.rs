@@ -1,7 +1,7 @@
 //! The fields `lock` and `min_up` of `svc` and `exec`, with which hosts take turns.
 
 use super::fields::{Reader, int};
-use super::{FieldDef, Notation, str_field};
+use super::{FieldDef, Notation, primary, str_field};
 use quorate_base::spec::Fields;
 
 /// The kinds that have the field.
@@ -38,7 +38,8 @@ pub fn min_up(fields: &Fields) -> Option<usize> {
 
 /// Whether a field only says when the resource may run, so that its edit changes nothing.
 pub fn is_term(kind: &str, field: &str) -> bool {
-    KINDS.contains(&kind) && [FIELD.name, MIN_UP.name].contains(&field)
+    let terms = [FIELD.name, MIN_UP.name, primary::FIELD.name, primary::SWITCHOVER.name];
+    KINDS.contains(&kind) && terms.contains(&field)
 }
 
 pub(crate) fn check(reader: &mut Reader) {
@@ -48,6 +49,10 @@ pub(crate) fn check(reader: &mut Reader) {
         let message = "`min_up` has no effect with `lock: []`".to_owned();
         reader.refuse(MIN_UP.name, message, "remove one of them");
     }
+    check_name(reader);
+}
+
+pub(crate) fn check_name(reader: &mut Reader) {
     let Some(name) = reader.text(FIELD.name) else { return };
     let is_allowed = |it: char| it.is_alphanumeric() || "-_./@".contains(it);
     if matches!(name, "true" | "false") {

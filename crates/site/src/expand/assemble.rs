@@ -21,7 +21,7 @@ use quorate_base::spec::rule::Reference;
 use quorate_base::spec::{Retry, Value};
 use quorate_resources::graph::{EdgeSpec, Program, ResourceSpec};
 use quorate_resources::kind::{self, restart_lock};
-use quorate_template::{CollectRule, FullRule, Work};
+use quorate_template::{FullRule, Work};
 
 /// How many collect rules a host can have. Each export is compared with each rule.
 pub(super) const RULES_MAX: usize = 1_000;
@@ -650,7 +650,7 @@ impl<'w> Assembler<'w> {
         }
         // A rule that claims nothing must also see the exports that another rule claims.
         rules.sort_by_key(|rule| rule.gather.is_none() || rule.last);
-        program.collect = rules.into_iter().map(|it| CollectRule::Full(Arc::new(it))).collect();
+        program.collect = rules.into_iter().flat_map(FullRule::unfold).collect();
         program.resources.shrink_to_fit();
         let program = Arc::new(program);
         if sink.errors == 0 {

@@ -323,7 +323,7 @@ impl Reader<'_> {
         consumer: Consumer,
     ) -> Form {
         let Data::Map(entries) = &value.data else { return self.form(value, &structure("set")) };
-        let gathers = consumer == Consumer::Rule(Scope::Gather);
+        let gathers = matches!(consumer, Consumer::Rule(Scope::Gather | Scope::Lists));
         let form = self.map(value.span, entries, |it, Entry { key, value }| {
             let name = &*key.text;
             if gathers && matches!(name, "kind" | "name") {
@@ -397,9 +397,11 @@ impl Reader<'_> {
         traps::check_milliseconds(entries, &mut self.sink);
         let span = find(entries, "rule").or(find(entries, "kind")).map_or(item.span, |it| it.span);
         let kind = self.kind_of(entries);
+        let has_lists = find(entries, "lists").is_some_and(|lists| !lists.is_null());
+        let scope = if has_lists { Scope::Lists } else { Scope::Gather };
         let before = self.sink.mark();
         let declaration = self.declaration(What::Rule(at), span, entries, |it| {
-            it.map(item.span, own(entries), |it, entry| it.rule_key(kind, entry))
+            it.map(item.span, own(entries), |it, entry| it.rule_key(kind, scope, entry))
         });
         if let Body::Open(open) = &declaration.body {
             self.check_export_fields(open);
@@ -445,7 +447,12 @@ impl Reader<'_> {
         expect::kind(kind::all(), "", text, first.span, &mut self.sink)
     }
 
-    fn rule_key(&mut self, kind: Option<&'static Kind>, Entry { key, value }: &Entry) -> Form {
+    fn rule_key(
+        &mut self,
+        kind: Option<&'static Kind>,
+        gather_scope: Scope,
+        Entry { key, value }: &Entry,
+    ) -> Form {
         let for_export = Consumer::Rule(Scope::Export);
         match (&*key.text, &value.data) {
             ("where", _) => self.condition(value),
@@ -453,7 +460,10 @@ impl Reader<'_> {
             ("set", _) => self.settings(kind, "`set`: ", value, for_export),
             ("gather", Data::Map(entries)) => {
                 let kind = self.kind_of(entries);
-                self.settings(kind, "`gather`: ", value, Consumer::Rule(Scope::Gather))
+                self.settings(kind, "`gather`: ", value, Consumer::Rule(gather_scope))
+            }
+            ("lists", Data::Map(lists)) => {
+                self.map(value.span, lists, |it, list| it.named_list(&list.value))
             }
             (name, _) => {
                 if name != "pattern" && !rule::KEYS.contains(&name) {
@@ -463,6 +473,14 @@ impl Reader<'_> {
                 self.form(value, &structure(name))
             }
         }
+    }
+
+    fn named_list(&mut self, list: &Node) -> Form {
+        let Data::Map(entries) = &list.data else { return self.form(list, &structure("lists")) };
+        self.map(list.span, entries, |it, Entry { key, value }| match &*key.text {
+            "where" => it.condition(value),
+            name => it.form(value, &structure(name)),
+        })
     }
 
     /// Compiles the value of `where`.

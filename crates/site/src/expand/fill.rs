@@ -711,7 +711,7 @@ impl<'a> Filler<'a> {
         self.bindings.is_private = match &rule.gather {
             Some(gather) => {
                 rule.last &= open.field("final").is_some();
-                self.has_private_content(gather.id.kind(), Consumer::Rule(matching::Scope::Gather))
+                self.has_private_content(gather.id.kind(), Consumer::Rule(rule.gather_scope()))
             }
             None => {
                 let consumer = Consumer::Rule(matching::Scope::Export);

@@ -18,7 +18,7 @@ const WRITERS: [&str; 3] = ["file", "line", "setting"];
 pub(super) fn check(program: &Program, sink: &mut Findings) {
     let mut files: HashMap<String, &FullRule> = HashMap::new();
     let mut edits = Vec::new();
-    for rule in program.full_rules() {
+    for rule in program.full_rules().filter(|rule| rule.list_of.is_none()) {
         let Some(gather) = &rule.gather else { continue };
         let fields = Fields::from_iter(gather.fields.clone());
         let Some(path) = written_path(&gather.id, &fields) else { continue };

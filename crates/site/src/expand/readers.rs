@@ -19,7 +19,6 @@ use quorate_base::spec::HostSelector;
 use quorate_resources::graph::{Program, ResourceSpec};
 use quorate_resources::kind::{self, private};
 use quorate_resources::ledger;
-use quorate_template::matching::Scope;
 
 const FILE: &str = "file";
 
@@ -94,11 +93,12 @@ pub(super) fn check(walk: &Walk<'_>, program: &Program, sink: &mut Findings) {
         }
     }
 
-    let gathers = program.full_rules().filter_map(|rule| rule.gather.as_ref());
-    for gather in gathers.filter(|gather| gather.id.kind() == FILE) {
+    for rule in program.full_rules().filter(|rule| rule.list_of.is_none()) {
+        let Some(gather) = rule.gather.as_ref().filter(|it| it.id.kind() == FILE) else { continue };
         let has = |field: &str| gather.fields.contains_key(field);
         let permissions = Permissions { has_mode: has("mode"), has_group: has("group") };
-        let origin = search.filled_origin(&gather.id, "content", Consumer::Rule(Scope::Gather));
+        let origin =
+            search.filled_origin(&gather.id, "content", Consumer::Rule(rule.gather_scope()));
         if let Some(found) = origin.and_then(|origin| judge(&gather.id, &origin, permissions)) {
             sink.add(found);
         }

@@ -46,7 +46,12 @@ const DECLARATION_KEYS: Table = &[
     ("watch_in onchanges_in notifies handler restart", "write `notify: \"svc[NAME]\"`"),
     ("group groups", "to select the hosts of a group, write `hosts: {groups: NAME}`"),
     ("label labels", "to select hosts by label, write `hosts: {labels: {KEY: VALUE}}`"),
-    ("on node nodes delegate_to run_once", "to select hosts, write `hosts: [NAME]`"),
+    ("on node nodes delegate_to", "to select hosts, write `hosts: [NAME]`"),
+    (
+        "run_once",
+        "for a schedule, write a `cron` with `lock`; otherwise, write an `exec` with `lock`, and \
+         with an `ifcmd` or `nifcmd` that tells whether another host has done the work",
+    ),
     ("become become_user sudo", AS_ROOT),
     ("tags tag", "remove it; select with `hosts` or `if` instead"),
 ];

@@ -78,6 +78,7 @@ pub(crate) struct Run<'v> {
     pub(super) dialect: Dialect,
     bound: Option<Bound<'v>>,
     exports: Val<'v>,
+    lists: Option<Val<'v>>,
     /// The locals. The first frame is the top of the template.
     frames: Vec<Frame<'v>>,
     /// The index of the frame that gets new locals.
@@ -116,6 +117,7 @@ impl<'v> Run<'v> {
             vars: None,
             bound,
             exports: Val::Items(&[]),
+            lists: None,
             dialect,
             frames: vec![Frame::top()],
             frame: 0,
@@ -136,9 +138,16 @@ impl<'v> Run<'v> {
 
     pub(super) fn reading(self, vars: &'v Vars<'v>) -> Result<Self, TemplateError> {
         let mut run = Run { vars: Some(vars), ..self };
-        if let Exports::All(all) = &vars.exports {
+        if let Exports::All(all, lists) = &vars.exports {
             run.pay(all.len().saturating_mul(STEP))?;
             run.exports = Val::List(all.iter().map(|one| Val::Map(Map::Export(one))).collect());
+
+            let mut named = Entries::new();
+            for (name, positions) in lists {
+                let entries = positions.iter().map(|at| Val::Map(Map::Export(&all[*at])));
+                named.insert(Key(Val::Text(name)), Val::List(entries.collect()));
+            }
+            run.lists = (!named.is_empty()).then(|| Val::Entries(Rc::new(named)));
         }
         Ok(run)
     }
@@ -289,7 +298,8 @@ impl<'v> Run<'v> {
     fn exported(&self, name: &str) -> Option<Val<'v>> {
         self.vars.and_then(|vars| match (name, &vars.exports) {
             ("me", _) => Some(Val::Map(Map::Me(vars.me))),
-            ("exports", Exports::All(_)) => Some(self.exports.clone()),
+            ("exports", Exports::All(..)) => Some(self.exports.clone()),
+            ("lists", Exports::All(..)) => self.lists.clone(),
             (_, Exports::One(export)) => Map::Export(export).get(name),
             _ => None,
         })

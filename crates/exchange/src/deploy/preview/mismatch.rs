@@ -78,7 +78,12 @@ pub(super) fn predecessor<'r>(
     new: &[FullRule],
 ) -> Option<&'r FullRule> {
     let gathers_same = |it: &&FullRule| {
-        it.gather.as_ref().zip(rule.gather.as_ref()).is_some_and(|(old, new)| old.id == new.id)
+        it.list_name() == rule.list_name()
+            && it
+                .gather
+                .as_ref()
+                .zip(rule.gather.as_ref())
+                .is_some_and(|(old, new)| old.id == new.id)
     };
     // A rule that gathers another file is another rule.
     let file = |it: &FullRule| it.gather.as_ref().map(|gather| gather.fields.get("path").cloned());

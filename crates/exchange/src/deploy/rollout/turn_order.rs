@@ -24,7 +24,7 @@ pub(super) struct TurnOrder {
 
 impl TurnOrder {
     /// Begins with a host whose turn has failed, or else with an unhealthy one: it has the least to
-    /// lose, and the others wait for it.
+    /// lose, and the others wait for it. A primary comes last.
     pub(super) fn new(
         online: &BTreeMap<HostName, Changes>,
         known: &KnownHosts,
@@ -36,13 +36,25 @@ impl TurnOrder {
         let with = |is_meant: fn(&TurnReport) -> bool| {
             hosts.iter().filter(move |name| known[*name].turns().is_some_and(is_meant)).cloned()
         };
+        let primaries: BTreeSet<HostName> = with(TurnReport::has_primary).collect();
         let unhealthy: BTreeSet<HostName> = with(TurnReport::is_unhealthy).collect();
         let first = with(TurnReport::has_failed_turn).next().or(unhealthy.first().cloned());
 
         // A further unhealthy host would prove nothing.
         hosts.retain(|name| Some(name) != first.as_ref());
         hosts.sort_by_key(|name| unhealthy.contains(name));
-        let mut waves = shifts.waves(hosts);
+        let mut waves = Vec::new();
+        for mut wave in shifts.waves(hosts) {
+            let last = Vec::from_iter(wave.hosts.extract_if(.., |name| primaries.contains(name)));
+            if wave.hosts.is_empty() {
+                waves.push(HostWave { hosts: last, ..wave });
+            } else {
+                waves.push(wave);
+                waves.extend(
+                    (!last.is_empty()).then_some(HostWave { hosts: last, starts_step: false }),
+                );
+            }
+        }
         if let Some(first) = first {
             waves.insert(0, HostWave { hosts: vec![first], starts_step: false });
         }

@@ -4,7 +4,7 @@
 //! A host cannot repair a gathered file while the file's `validate` command rejects the latest
 //! content.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use super::rule::{CompiledRule, FieldTemplate, RenderError};
 use super::{Candidate, Context, KeptTemplates, Rule, hold};
 use crate::exchange::site::policy::Ruling;
 use crate::exchange::{Address, Export, HeldExport, ReasonCode};
-use quorate_base::ident::{HostName, ResourceId};
+use quorate_base::ident::{HostName, ResourceId, listed};
 use quorate_base::spec::Fields;
 use quorate_base::spec::rule::{Consent, Where};
 use quorate_resources::graph::Built;
@@ -41,21 +41,27 @@ pub(super) fn all(
     held: &mut Vec<HeldExport>,
 ) -> Vec<ResourceId> {
     let mut outdated = Vec::new();
-    for (rule, exports) in context.rules.all.iter().zip(exports) {
+    for (rule, selected) in context.rules.all.iter().zip(&exports) {
         let Rule::Full(rule) = rule else { continue };
-        let Some(fields) = &rule.gather else { continue };
+        let Some(fields) = rule.gather.as_ref().filter(|_| rule.declared.list_of.is_none()) else {
+            continue;
+        };
+        let lists = lists_of(&rule.declared, context, &exports);
+        let is_blocked = blocked.contains(&rule.declared.id)
+            || lists.iter().any(|list| blocked.contains(&list.rule.id));
         // After the agent starts, wait until all exports have been read. A resource made from only
         // some of them would be wrong.
-        if !context.known.once || blocked.contains(&rule.declared.id) {
+        if !context.known.once || is_blocked {
             candidates.extend(hold::last_set(context, rule));
             continue;
         }
-        let make = |exports: &[Arc<Export>]| one(context, rule, fields, exports);
+        let exports = if lists.is_empty() { selected.clone() } else { union(&lists) };
+        let make = |exports: &[Arc<Export>]| one(context, rule, fields, exports, &lists);
         let last = holds.gathered(&rule.declared);
         let (failure, reason) = match make(&exports) {
             Ok(mut candidate) => {
                 if let Some(template) = kept_templates.get(&candidate.id)
-                    && let Some(earlier) = with_template(context, rule, template, &exports)
+                    && let Some(earlier) = with_template(context, rule, template, &exports, &lists)
                     && earlier.fields != candidate.fields
                 {
                     outdated.push(candidate.id.clone());
@@ -79,12 +85,17 @@ pub(super) fn all(
             }
             Some(without_withdrawn(&exports, last, |address| is_allowed(context, address)))
         });
-        let guard = holds.guard(&rule.declared);
+        let usable = usable.filter(|usable| {
+            let mut counts = vec![(&rule.declared, usable.len())];
+            for list in &lists {
+                counts.push((list.rule, usable.iter().filter(|export| list.has(export)).count()));
+            }
+            counts
+                .iter()
+                .all(|(rule, count)| holds.guard(rule).tolerates(rule.expect, *count, context.now))
+        });
         match usable {
-            Some(usable)
-                if guard.tolerates(rule.declared.expect, usable.len(), context.now)
-                    && let Ok(candidate) = make(&usable) =>
-            {
+            Some(usable) if let Ok(candidate) = make(&usable) => {
                 candidates.push(candidate);
                 holds.gathered(&rule.declared).exports = Some(usable);
             }
@@ -100,20 +111,63 @@ pub(super) fn all(
     outdated
 }
 
+/// The exports that one named list applies.
+struct SelectedList<'a> {
+    rule: &'a Arc<FullRule>,
+    exports: BTreeMap<&'a Address, &'a Arc<Export>>,
+}
+
+impl SelectedList<'_> {
+    fn has(&self, export: &Export) -> bool {
+        self.exports.contains_key(&export.address)
+    }
+}
+
+/// `selected` has the exports of each rule of the context.
+fn lists_of<'a>(
+    maker: &FullRule,
+    context: &'a Context<'_>,
+    selected: &'a [Vec<Arc<Export>>],
+) -> Vec<SelectedList<'a>> {
+    let mut lists = Vec::new();
+    if maker.lists.is_empty() {
+        return lists;
+    }
+    for (rule, exports) in context.rules.all.iter().zip(selected) {
+        if let Rule::Full(rule) = rule
+            && rule.declared.list_of.as_ref() == Some(&maker.id)
+        {
+            let exports = exports.iter().map(|export| (&export.address, export)).collect();
+            lists.push(SelectedList { rule: &rule.declared, exports });
+        }
+    }
+    lists
+}
+
+fn union(lists: &[SelectedList<'_>]) -> Vec<Arc<Export>> {
+    let all: BTreeMap<_, _> = lists.iter().flat_map(|list| &list.exports).collect();
+    all.into_values().map(|export| Arc::clone(export)).collect()
+}
+
 /// What a rule makes with an earlier template. `None` if that cannot handle today's exports.
 fn with_template(
     context: &Context<'_>,
     rule: &Arc<CompiledRule>,
     template: &GatherTemplate,
     exports: &[Arc<Export>],
+    lists: &[SelectedList<'_>],
 ) -> Option<Candidate> {
+    // The template for a single list would mix the entries of several.
+    if template.has_lists == lists.is_empty() {
+        return None;
+    }
     let mut declared = FullRule::clone(&rule.declared);
     declared.gather.as_mut()?.fields.clone_from(&template.fields);
     declared.bindings.clone_from(&template.bindings);
     // The exports are selected already, and today's filter may read values that were not bound.
     declared.filter = Where::All(Vec::new());
     let earlier = Arc::new(CompiledRule::new(&Arc::new(declared)).ok()?);
-    let candidate = one(context, &earlier, earlier.gather.as_ref()?, exports).ok()?;
+    let candidate = one(context, &earlier, earlier.gather.as_ref()?, exports, lists).ok()?;
     Some(Candidate { rule: Some(Arc::clone(rule)), ..candidate })
 }
 
@@ -144,6 +198,7 @@ fn one(
     rule: &Arc<CompiledRule>,
     fields: &[(String, FieldTemplate)],
     exports: &[Arc<Export>],
+    lists: &[SelectedList<'_>],
 ) -> Result<Candidate, Box<(Failure, HeldExport)>> {
     let mut exports: Vec<&Export> = exports.iter().map(Arc::as_ref).collect();
     exports.sort_by(|a, b| {
@@ -157,7 +212,7 @@ fn one(
     }
     let id = rule.declared.gather.as_ref().map(|gather| gather.id.clone());
     let id = id.unwrap_or_else(|| ResourceId::new("", ""));
-    make(context, rule, fields, &exports, &id)
+    make(context, rule, fields, &exports, lists, &id)
         .map(|(fields, built, target)| Candidate {
             id: id.clone(),
             from: from.clone(),
@@ -230,6 +285,7 @@ fn make(
     rule: &CompiledRule,
     settings: &[(String, FieldTemplate)],
     exports: &[&Export],
+    lists: &[SelectedList<'_>],
     id: &ResourceId,
 ) -> Result<Made, Rejection> {
     let Some(kind) = kind::find(id.kind()) else {
@@ -238,7 +294,7 @@ fn make(
     consents(context, rule, kind, exports)?;
     let secret: Vec<Option<Fields>> =
         exports.iter().map(|one| opened(one, context.me).ok().flatten()).collect();
-    let seen = seen(context, exports, &secret);
+    let seen = seen(context, exports, lists, &secret);
     let (mut fields, mut given) = (Fields::new(), Fields::new());
     for (field, setting) in settings {
         let value = setting.value_of(kind, field, &seen).map_err(|error| {
@@ -247,15 +303,17 @@ fn make(
                 return Rejection { failure: Failure::Limit, ..(ReasonCode::Xc05, text).into() };
             }
             let render = |exports: &[&Export]| {
-                let values = self::seen(context, exports, &secret[..exports.len()]);
+                let values = self::seen(context, exports, lists, &secret[..exports.len()]);
                 setting.value_of(kind, field, &values).err()
             };
             let lacks_variable = matches!(&error, RenderError::Open(TemplateError::Undefined(name))
                 if name.starts_with("vars.") || name.starts_with("params."));
             let faulty = cause(exports, &error, render);
-            let advice = error
-                .missing_from_export()
-                .map(|name| advice_for_missing(context, name, faulty.or(exports.first().copied())));
+            let advice = error.missing_from_export().map(|name| {
+                advice_for_list(name, lists).unwrap_or_else(|| {
+                    advice_for_missing(context, name, faulty.or(exports.first().copied()))
+                })
+            });
             let (code, mut text) = error.into();
             if let Some(Export { address, .. }) = faulty {
                 let (host, export) = (&address.from, subject(&address.id()));
@@ -282,6 +340,16 @@ fn make(
     }
     let (built, target) = build(kind, id, &fields).map_err(|why| rule.hide(why))?;
     Ok((fields, built, target))
+}
+
+/// What to do if the undefined `name` is a list, or an entry of one.
+fn advice_for_list(name: &str, lists: &[SelectedList<'_>]) -> Option<String> {
+    let path = name.strip_prefix("lists.").filter(|path| !path.contains('.'))?;
+    if path.contains('[') {
+        return Some("to wait for the exports, give the list `expect: {min: NUMBER}`".to_owned());
+    }
+    let names = lists.iter().filter_map(|list| list.rule.list_name());
+    Some(format!("the rule has the lists {}", listed(names.map(|name| format!("`{name}`")))))
 }
 
 /// What to do about an undefined `name`. `export` is the one that lacks it, if there is any.
@@ -335,6 +403,7 @@ fn cause<'a>(
 fn seen<'a>(
     context: &'a Context<'_>,
     exports: &[&'a Export],
+    lists: &'a [SelectedList<'_>],
     secret: &'a [Option<Fields>],
 ) -> TemplateValues<'a> {
     let open: Vec<Subject<'a>> =
@@ -343,12 +412,18 @@ fn seen<'a>(
         fields: secret.as_ref().unwrap_or(subject.fields),
         ..*subject
     });
+    let mut entries = Vec::new();
+    for list in lists {
+        let positions = (0..exports.len()).filter(|at| list.has(exports[*at]));
+        entries.push((list.rule.list_name().unwrap_or_default(), positions.collect()));
+    }
+
     let me = context.me;
     TemplateValues {
-        open: Vars::of_all(&open, me),
+        open: Vars::of_lists(&open, entries.clone(), me),
         opened: secret.iter().any(Option::is_some).then(|| {
             let all: Vec<Subject<'a>> = all.collect();
-            Vars::of_all(&all, me)
+            Vars::of_lists(&all, entries, me)
         }),
     }
 }

@@ -418,8 +418,11 @@ impl Violation {
         if self.applied.is_none() {
             let last = last_set(context, &self.rule);
             count = last.len();
-            candidates.retain(|candidate| !candidate.is_of(&self.rule.declared));
-            candidates.extend(last);
+            // The resource of a list is kept by the rule that makes it.
+            if self.rule.declared.list_of.is_none() {
+                candidates.retain(|candidate| !candidate.is_of(&self.rule.declared));
+                candidates.extend(last);
+            }
         }
         if let Some(problem) = &self.problem {
             messages.push(Message::new(ReasonCode::Xc08, &self.describe(problem, count)));

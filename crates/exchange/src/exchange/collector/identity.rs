@@ -29,6 +29,9 @@ pub(super) fn targets(rule: &FullRule) -> Vec<String> {
     if let Some(Value::Str(path)) = gather.fields.get("path") {
         targets.push(format!("{}[{path}]", gather.id.kind()));
     }
+    if let Some(list) = rule.list_name() {
+        targets.iter_mut().for_each(|target| *target += &format!(" list {list}"));
+    }
     targets
 }
 

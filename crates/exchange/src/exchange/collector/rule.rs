@@ -69,7 +69,11 @@ impl CompiledRule {
         };
         let name = rule.name.as_ref().map(|name| Template::of_rule(name, Scope::Export, bindings));
         let name = name.transpose()?;
-        let gather = rule.gather.as_ref().map(|gather| settings(&gather.fields, Scope::Gather));
+        // A list has the same `gather` as its rule, but only that rule fills it in.
+        let gather = rule.gather.as_ref().map(|gather| match rule.list_of {
+            Some(_) => Ok(Vec::new()),
+            None => settings(&gather.fields, rule.gather_scope()),
+        });
         Ok(CompiledRule {
             filter: Filter::of_rule(&rule.filter, bindings)?,
             name,

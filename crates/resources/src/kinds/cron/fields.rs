@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::unit_text::Timer;
 use super::{Cron, crontab, schedule};
 use crate::kind::fields::{Reader, flag};
-use crate::kind::{FieldDef, FieldError};
+use crate::kind::{FieldDef, FieldError, restart_lock};
 use crate::kinds::svc::Startup;
 use crate::machine::systemd::{Scope, Tracker, UnitName};
 use quorate_base::ident::ResourceId;
@@ -37,6 +37,7 @@ pub(super) const FIELDS: &[FieldDef] = &[
     .also_called("become_user runas run_as owner"),
     FieldDef::text("unit", "a unit to start instead of `cmd`; default: `NAME.service`"),
     FieldDef::state("`exists` (the default) or `absent`"),
+    FieldDef::text("lock", "of the hosts with the same lock, only one runs each start of the job"),
     FieldDef::flag("persistent", "catch up on a run that was missed while the host was off"),
     FieldDef::text("randomizeddelaysec", "delay each run by a random part of this time span"),
     FieldDef::text("accuracysec", "how late systemd may start the job; default: `1min`"),
@@ -92,8 +93,10 @@ pub(super) fn read(id: &ResourceId, fields: &Fields) -> Result<Cron, Vec<FieldEr
         reader.refuse("persistent", message, "remove it, or use the trigger `OnCalendar`");
     }
     reader.no_nul(&["cmd"]);
+    let startup = reader.choice("startup", Startup::CHOICES, Some(Startup::Enabled));
     let cron = Cron {
-        startup: reader.choice("startup", Startup::CHOICES, Some(Startup::Enabled)),
+        lock: read_lock(&mut reader, &timer, startup),
+        startup,
         user: read_user(&mut reader),
         cmd: reader.owned("cmd"),
         tracker: Arc::new(Tracker::new(name)),
@@ -101,6 +104,25 @@ pub(super) fn read(id: &ResourceId, fields: &Fields) -> Result<Cron, Vec<FieldEr
         timer,
     };
     reader.done(cron)
+}
+
+/// A start must have the same time on all hosts, and only a running agent can ask who takes it.
+fn read_lock(reader: &mut Reader<'_>, timer: &Timer, startup: Option<Startup>) -> Option<String> {
+    restart_lock::check_name(reader);
+    let lock = reader.owned("lock").filter(|name| !name.is_empty())?;
+    for (field, is_set) in [
+        ("trigger", timer.trigger != CALENDAR),
+        ("persistent", timer.persistent),
+        ("randomizeddelaysec", timer.random_delay.is_some()),
+        ("wakesystem", timer.wake_system),
+        ("startup", startup == Some(Startup::Disabled)),
+    ] {
+        if is_set {
+            let message = format!("a job with `lock` cannot have this `{field}`");
+            reader.refuse(field, message, "remove it; such a job starts at its calendar `time`");
+        }
+    }
+    Some(lock)
 }
 
 /// Reads a value that goes into one line of a unit file. A final backslash would join two lines.

@@ -1,10 +1,12 @@
 //! The kind `cron`: runs a command or a unit at certain times, with a systemd timer.
 //!
-//! The resource writes the unit files. The code of `svc` then starts and enables the timer.
+//! The resource writes the unit files. The code of `svc` then starts and enables the timer. A job
+//! with `lock` has no timer; see [`shared_job`].
 
 mod crontab;
 mod fields;
 mod schedule;
+pub(crate) mod shared_job;
 mod undo;
 mod unit_text;
 
@@ -77,9 +79,9 @@ fn managed_object(id: &ResourceId, fields: &Fields) -> Option<String> {
 
 fn aspects(id: &ResourceId, given: &Fields) -> Vec<Aspect> {
     let Ok(cron) = fields::read(id, given) else { return Vec::new() };
-    let state = if cron.exists { "running" } else { "stopped" };
+    let state = if cron.has_timer() { "running" } else { "stopped" };
     let startup =
-        text(given, "startup").unwrap_or(if cron.exists { "enabled" } else { "disabled" });
+        text(given, "startup").unwrap_or(if cron.has_timer() { "enabled" } else { "disabled" });
     vec![
         Aspect::Whole(cron.files().into_iter().filter_map(|file| file.text).collect()),
         Aspect::Attribute("state", state.to_owned()),
@@ -96,6 +98,7 @@ struct Cron {
     /// Follows the timer.
     tracker: Arc<Tracker>,
     exists: bool,
+    lock: Option<String>,
     startup: Option<Startup>,
     timer: Timer,
     cmd: Option<String>,
@@ -175,6 +178,10 @@ async fn status_of(name: &UnitName) -> Result<Status, String> {
 }
 
 impl Cron {
+    fn has_timer(&self) -> bool {
+        self.exists && self.lock.is_none()
+    }
+
     /// The service and the timer.
     fn files(&self) -> [UnitFile; 2] {
         let name = &self.tracker.name;
@@ -182,7 +189,7 @@ impl Cron {
         let service = cmd.map(|cmd| self.timer.service_text(cmd, self.user.as_deref()));
         [
             UnitFile { name: name.service(), text: service },
-            UnitFile { name: name.clone(), text: self.exists.then(|| self.timer.text()) },
+            UnitFile { name: name.clone(), text: self.has_timer().then(|| self.timer.text()) },
         ]
     }
 
@@ -271,7 +278,7 @@ impl Resource for Cron {
     fn further_paths(&self) -> Vec<PathBuf> {
         let written = self.files().into_iter().filter(|file| file.text.is_some());
         let mut paths = Vec::from_iter(written.map(|file| file.name.file()));
-        if self.exists {
+        if self.has_timer() {
             paths.push(self.link());
         }
         paths
@@ -318,13 +325,14 @@ impl Resource for Cron {
         let mut control = Control::new(cx, &self.tracker, unit_files);
         let mut wanted = Wanted::default();
         let has_new_timer = changes.iter().any(|file| file.name == *name);
-        if self.exists {
-            if !changes.is_empty() {
-                self.check_times(cx).await?;
-                if let Some(problem) = self.missing().await? {
-                    return if cx.apply { Err(problem) } else { Ok(Outcome::NotYet(problem)) };
-                }
+        // Without a timer, a new `time` changes no file.
+        if self.exists && (!changes.is_empty() || self.lock.is_some()) {
+            self.check_times(cx).await?;
+            if let Some(problem) = self.missing().await? {
+                return if cx.apply { Err(problem) } else { Ok(Outcome::NotYet(problem)) };
             }
+        }
+        if self.has_timer() {
             let should_run = if matches!(self.timer.trigger, "OnBootSec" | "OnStartupSec") {
                 has_new_timer && self.is_ahead_in_this_boot(cx).await?
             } else {
@@ -368,6 +376,10 @@ mod tests {
             ("a", &[daily, ("description", "a\\"), ("trigger", "x")], &["trigger", "description"]),
             ("a", &[daily, ("cmd", "true"), ("unit", "b")], &["unit"]),
             ("a", &[daily, ("unit", "b.timer"), ("user", "b")], &["unit", "user"]),
+            ("a", &[daily, ("lock", "a")], &[]),
+            ("a", &[daily, ("lock", "a b")], &["lock"]),
+            ("a", &[daily, ("lock", "a"), ("startup", "disabled")], &["startup"]),
+            ("a", &[("time", "1h"), ("lock", "a"), ("trigger", "OnBootSec")], &["trigger"]),
             ("a", &[daily, ("cmd", "\0"), ("user", "b\n")], &["cmd", "user"]),
         ] {
             let errors = build("cron", name, given).err().unwrap_or_default();

@@ -45,7 +45,7 @@ impl Undo for Jobs {
 
     fn outlasts_resource(&self, entry: &Entry) -> bool {
         !entry.adopted
-            && entry.before::<[Option<String>; 2]>().is_ok_and(|[_, timer]| timer.is_some())
+            && entry.before::<[Option<String>; 2]>().is_ok_and(|before| before != [None, None])
     }
 
     async fn undo(&self, job: &Job) -> Result<Effect, String> {
@@ -63,9 +63,10 @@ impl Undo for Jobs {
             job.keep_copy(path, text.unwrap_or_default().into_bytes());
         }
         let effect = job.effect(cron.run(&job.cx).await?, REMOVE)?;
-        let Some(timer) = before[1].clone().filter(|_| job.is_rollback()) else {
+        if !job.is_rollback() || before == [None, None] {
             return Ok(effect);
-        };
+        }
+        let timer = before[1].clone();
         let name = &cron.tracker.name;
         let mut control =
             Control::new(&job.cx, &cron.tracker, [name.files(), name.service().files()].concat());
@@ -73,6 +74,11 @@ impl Undo for Jobs {
         {
             UnitFile { text, ..file }.apply(&mut control).await?;
         }
+        // A job with `lock` has only a service.
+        let Some(timer) = timer else {
+            control.converge(Wanted::default()).await?;
+            return job.effect(control.outcome(), PUT_BACK);
+        };
         // Such a timer would run its job at once.
         let is_for_boot = ["\nOnBootSec=", "\nOnStartupSec="].iter().any(|key| timer.contains(key));
         let state = (!is_for_boot).then_some(State::Running);

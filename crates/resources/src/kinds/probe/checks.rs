@@ -24,7 +24,7 @@ const CLIENT_RENEWAL_INTERVAL: Duration = Duration::from_secs(30);
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Schedule {
     every: Duration,
-    check_timeout: Duration,
+    pub(super) check_timeout: Duration,
     fall: u32,
     rise: u32,
 }

@@ -10,6 +10,7 @@ mod command;
 mod headers;
 mod page;
 mod proxy;
+pub(crate) mod switchover;
 mod target;
 mod trust;
 
@@ -148,6 +149,10 @@ pub fn probe_fall(fields: &Fields) -> u32 {
 }
 
 fn build(_: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {
+    Ok(Arc::new(read(fields)?))
+}
+
+fn read(fields: &Fields) -> Result<Probe, Vec<FieldError>> {
     let mut reader = Reader::new(fields);
     let target = Target::read(&mut reader);
     let present = reader.present();
@@ -157,7 +162,7 @@ fn build(_: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Field
     let schedule = Schedule::read(&mut reader, timeout);
 
     let target = reader.done(target)?.ok_or_else(Vec::new)?;
-    Ok(Arc::new(Probe { target, present, timeout, schedule, has_failed: watch::Sender::default() }))
+    Ok(Probe { target, present, timeout, schedule, has_failed: watch::Sender::default() })
 }
 
 #[derive(Clone, Debug)]
@@ -190,6 +195,10 @@ impl Probe {
     }
 
     async fn wait(&self, cx: &Context) -> Result<Outcome, String> {
+        // Such a probe is a question, to which "no" is a good answer. Only its monitor asks it.
+        if cx.in_graph.is_primary_probe() {
+            return Ok(Outcome::Unchanged);
+        }
         let is_monitored = cx.in_graph.notes.health().verdict(cx.in_graph.id()).is_some();
         if cx.apply && is_monitored {
             return self.await_health(cx).await;

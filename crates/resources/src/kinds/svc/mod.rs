@@ -61,6 +61,8 @@ const FIELDS: &[FieldDef] = &[
     FieldDef::flag("session", "manage a unit of the agent's own user, as `systemctl --user` does"),
     crate::kind::restart_lock::FIELD,
     crate::kind::restart_lock::MIN_UP,
+    crate::kind::primary::FIELD,
+    crate::kind::primary::SWITCHOVER,
 ];
 
 const FOREIGN_FIELDS: &[(&str, &str)] = &[
@@ -129,6 +131,7 @@ fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Fiel
     };
     let mut configuration = reader.absolutes("config");
     crate::kind::restart_lock::check(&mut reader);
+    crate::kind::primary::check(&mut reader, fields);
     let name = match (unit_name(id, fields), reader.done(())) {
         (Ok(name), Ok(())) => name,
         (name, others) => {

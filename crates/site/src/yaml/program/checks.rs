@@ -15,7 +15,7 @@ use quorate_base::ident::ResourceId;
 use quorate_base::spec::Terms;
 use quorate_base::spec::rule::Reference;
 use quorate_resources::graph::{self, EdgeSpec, Program, ResourceSpec};
-use quorate_resources::kind::Kind;
+use quorate_resources::kind::{Kind, SharedJob};
 use quorate_template::{CollectRule, FullRule};
 
 /// Builds the resources, and runs all checks that need the whole file.
@@ -62,6 +62,8 @@ impl Passed {
         let object = kind.managed_object(id, fields);
         object == kind.managed_object(id, &old.fields)
             && export_health::checks_once(old) == export_health::checks_once(new)
+            && export_health::primary_probe(old) == export_health::primary_probe(new)
+            && job_lock(old) == job_lock(new)
             && object.is_none_or(|object| !self.shared.contains(&object))
     }
 }
@@ -88,12 +90,15 @@ pub(crate) fn between(kinds: &[&Kind], program: &Program, sink: &mut Findings) -
         unique(published, 0, sink, |spec| format!("XE04: {} is exported twice", spec.id));
     let names = Names { here, published, rules: &program.collect };
     export_health::check(program, |id| names.meant(id), sink);
+    check_job_locks(program, sink);
     for edge in &program.edges {
         names.check_end(&edge.from, edge.from_span, sink);
         names.check_end(&edge.to, edge.to_span, sink);
     }
     for rule in &program.collect {
-        if let CollectRule::Full(rule) = rule {
+        if let CollectRule::Full(rule) = rule
+            && rule.list_of.is_none()
+        {
             names.check_references(rule, sink);
         }
     }
@@ -118,6 +123,25 @@ pub(crate) fn between(kinds: &[&Kind], program: &Program, sink: &mut Findings) -
         sink.add(cycle);
     }
     shared
+}
+
+fn job_lock(spec: &ResourceSpec) -> Option<&str> {
+    SharedJob::lock_of(&spec.id, &spec.fields)
+}
+
+/// Of two jobs with one lock and the same time, only one would run.
+fn check_job_locks(program: &Program, sink: &mut Findings) {
+    let mut jobs: HashMap<&str, &ResourceSpec> = HashMap::new();
+    for spec in program.resources.iter().filter(|spec| spec.hosts.is_none()) {
+        let Some(lock) = job_lock(spec) else { continue };
+        let first = *jobs.entry(lock).or_insert(spec);
+        if first.id != spec.id {
+            let message = format!("{} and {} have the same `lock`", first.id, spec.id);
+            let error =
+                Diagnostic::error(spec.span, message).with_related(first.span, "first here");
+            sink.add(error.with_help("give each job a lock of its own"));
+        }
+    }
 }
 
 /// Reports duplicate resource IDs in `specs`. Skips a duplicate if either declaration has a `hosts`

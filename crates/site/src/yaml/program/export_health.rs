@@ -10,6 +10,7 @@ use quorate_base::ident::ResourceId;
 use quorate_base::spec::HealthTerms;
 use quorate_base::spec::rule::duration;
 use quorate_resources::graph::{Program, ResourceSpec};
+use quorate_resources::kind::primary;
 
 const DEFAULT_DRAIN_LIMIT: Duration = Duration::from_secs(30);
 /// Most balancers report a reload before their old workers have stopped taking requests.
@@ -64,7 +65,7 @@ fn time(Entry { key, value }: &Entry, sink: &mut Findings) -> Option<Duration> {
     time
 }
 
-/// Reports each `while` and `service` that names no suitable resource.
+/// Reports each `while`, `service` and `primary` that names no suitable resource.
 pub(super) fn check(
     program: &Program,
     suggest: impl Fn(&ResourceId) -> Option<String>,
@@ -78,13 +79,15 @@ pub(super) fn check(
     let is_partial =
         || program.resources.iter().any(|it| it.id.kind() == "noop" && it.is_stand_in());
     for spec in &program.resources {
-        let Some(terms) = spec.export.as_ref().and_then(|it| it.terms.health.as_ref()) else {
-            continue;
-        };
-        let services = terms.services.iter().flatten().map(|id| ("service", id));
-        for (key, id) in [("while", &terms.check)].into_iter().chain(services) {
+        let mut named = Vec::new();
+        if let Some(terms) = spec.export.as_ref().and_then(|it| it.terms.health.as_ref()) {
+            named.push(("export.while", terms.check.clone()));
+            named.extend(terms.services.iter().flatten().map(|id| ("export.service", id.clone())));
+        }
+        named.extend(primary_probe(spec).map(|id| ("primary", id)));
+        for (key, id) in &named {
             let error = |what: &str| {
-                let message = format!("`export.{key}` of {} names {id}, which {what}", spec.id);
+                let message = format!("`{key}` of {} names {id}, which {what}", spec.id);
                 Diagnostic::error(spec.span, message)
             };
             match find(id) {
@@ -99,6 +102,10 @@ pub(super) fn check(
             }
         }
     }
+}
+
+pub(super) fn primary_probe(spec: &ResourceSpec) -> Option<ResourceId> {
+    primary::probe(spec.id.kind(), &spec.fields)
 }
 
 pub(super) fn checks_once(spec: &ResourceSpec) -> bool {

@@ -8,7 +8,6 @@ pub(crate) mod select;
 pub(crate) mod setting;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use super::tree::node::{Entry, Node};
 use crate::yaml::findings::Findings;
@@ -28,12 +27,11 @@ pub(super) fn read(
     sink: &mut Findings,
 ) {
     for (at, item) in expect::list(value, "`collect`", "of rules", sink).iter().enumerate() {
-        let found = if rule::is_full(item) {
-            rule::read(kinds, at, item, sink).map(|rule| CollectRule::Full(Arc::new(rule)))
-        } else {
-            one(kinds, &format!("XC10 collect[{at}]"), item, sink)
-        };
-        rules.extend(found);
+        if !rule::is_full(item) {
+            rules.extend(one(kinds, &format!("XC10 collect[{at}]"), item, sink));
+        } else if let Some(rule) = rule::read(kinds, at, item, sink) {
+            rules.extend(rule.unfold());
+        }
     }
     superseded(rules, sink);
     shadowed(rules, sink);

@@ -13,19 +13,21 @@ use crate::yaml::{expect, rules, scalar};
 use quorate_base::diag::{Diagnostic, Span, suggest};
 use quorate_base::ident::{ResourceId, listed};
 use quorate_base::spec::rule::{
-    Conflict, Consent, Expect, Gather, Gone, Own, Reference, Take, Wait, duration, seconds,
+    Conflict, Consent, Expect, Gather, Gone, Own, Reference, Take, Wait, Where, duration, seconds,
 };
 use quorate_base::spec::{Fields, Value};
 use quorate_resources::kind::puppet::{self, PUPPET};
 use quorate_resources::kind::{Kind, Power};
-use quorate_template::FullRule;
 use quorate_template::matching::{Globs, Scope, Template, check_hosts, literal_prefix};
+use quorate_template::{FullRule, NamedList};
 
-pub(crate) const KEYS: [&str; 24] = [
+pub(crate) const KEYS: [&str; 25] = [
     "rule", "hosts", "kind", "channel", "self", "where", "final", "take", "drop", "as", "into",
     "set", "unset", "meta", "within", "allow", "conflict", "gone", "expect", "after", "before",
-    "notify", "gather", "wait",
+    "notify", "gather", "lists", "wait",
 ];
+
+pub(crate) const LIST_KEYS: [&str; 2] = ["expect", "where"];
 
 /// Keys that a rule with `gather` cannot have, because such a rule combines all exports into one
 /// resource.
@@ -75,6 +77,10 @@ pub(crate) fn read(
     match find("kind").filter(|one| !one.value.is_null()) {
         Some(one) => reader.kinds(&mut rule, &one.value),
         None => reader.say(item.span, "`kind` is missing"),
+    }
+    // The lists come first, because they decide what the templates of `gather` can read.
+    if let Some(lists) = find("lists").filter(|one| !one.value.is_null()) {
+        rule.lists = reader.lists(&lists.value);
     }
     for Entry { key, value } in entries {
         if !value.is_null() || !KEYS.contains(&key.text.as_ref()) {
@@ -178,7 +184,7 @@ impl<'a> Reader<'a> {
     fn take(&mut self, rule: &mut FullRule, written: &Key, value: &Node) {
         let (lead, key, at) = (self.lead.clone(), written.text.as_ref(), written.span);
         match key {
-            "rule" | "kind" => {}
+            "rule" | "kind" | "lists" => {}
             "hosts" => {
                 rule.hosts = select::hosts(&format!("{lead}: `hosts`"), value, self.sink);
             }
@@ -218,7 +224,7 @@ impl<'a> Reader<'a> {
             "allow" => self.allow(rule, value),
             "conflict" => self.conflict(rule, value),
             "gone" => self.gone(rule, value),
-            "expect" => self.expect(rule, value),
+            "expect" => rule.expect = self.expect(value),
             "wait" => rule.wait = self.wait(value),
             "after" => rule.after = self.references(key, value),
             "before" => rule.before = self.references(key, value),
@@ -362,7 +368,39 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn expect(&mut self, rule: &mut FullRule, value: &Node) {
+    fn lists(&mut self, value: &Node) -> Vec<NamedList> {
+        let lead = format!("{}: `lists`", self.lead);
+        let shape = "such as `web: {where: {name: web}}`";
+        let mut lists = Vec::new();
+        for Entry { key, value } in expect::map(value, &lead, shape, self.sink).unwrap_or_default()
+        {
+            let name = key.text.to_string();
+            if !is_id(&name) || name.contains(['.', '-']) {
+                self.say(key.span, "the name of a list may have only letters, digits and `_`");
+            }
+
+            let lead = format!("{}: the list `{name}`", self.lead);
+            let mut list =
+                NamedList { name, filter: Where::All(Vec::new()), expect: Expect::default() };
+            let entries = expect::map(value, &lead, "with `where` and `expect`", self.sink);
+            for Entry { key, value } in entries.unwrap_or_default() {
+                match key.text.as_ref() {
+                    "where" | "expect" if value.is_null() => {}
+                    "where" => {
+                        if let Some(condition) = select::condition(&lead, value, self.sink) {
+                            list.filter = condition;
+                        }
+                    }
+                    "expect" => list.expect = self.expect(value),
+                    _ => self.sink.unknown_key(&format!("{lead}: "), key, "", LIST_KEYS),
+                }
+            }
+            lists.push(list);
+        }
+        lists
+    }
+
+    fn expect(&mut self, value: &Node) -> Expect {
         let lead = format!("{}: `expect`", self.lead);
         let mut expect = Expect::default();
         let shape = "with `min`, `max`, `max_drop`, `hold` and `block`";
@@ -399,7 +437,7 @@ impl<'a> Reader<'a> {
         if expect.block && !has_min {
             self.say(value.span, "`block` needs `min`, the number of exports to wait for");
         }
-        rule.expect = expect;
+        expect
     }
 
     /// Reads the key `max_drop` or `hold`. `max_drop` is the percentage of exports that may
@@ -471,7 +509,7 @@ impl<'a> Reader<'a> {
             if matches!(key.text.as_ref(), "kind" | "name") || value.is_null() {
                 continue;
             }
-            let (scope, text) = (Scope::Gather, &key.text);
+            let (scope, text) = (rule.gather_scope(), &key.text);
             let found = setting::field(&lead, &[made], text, key.span, value, scope, self.sink);
             fields.extend(found.map(|value| (key.text.as_ref().to_owned(), value)));
         }
@@ -530,6 +568,12 @@ impl<'a> Reader<'a> {
             let text = "`gone`, `expect` and `wait` need a rule with a name; add `rule: NAME`";
             self.say(rule.span, text);
         }
+        if has("lists") && !(has("gather") && has("rule")) {
+            self.say(rule.span, "`lists` needs `gather`, and a name in `rule`");
+        }
+        if has("lists") && has("expect") {
+            self.say(rule.span, "each list has its own `expect`; move this one into the lists");
+        }
         if rule.gather.is_some() {
             for key in NOT_WITH_GATHER.into_iter().filter(|key| has(key)) {
                 self.say(rule.span, format!("`{key}` has no effect in a rule with `gather`"));
@@ -565,9 +609,11 @@ impl<'a> Reader<'a> {
 
     /// The first error names all steps, so that the author can choose the easier way at once.
     fn check_power(&mut self, rule: &FullRule, kind: &Kind) {
+        let does_each_list_choose = !rule.lists.is_empty()
+            && rule.lists.iter().all(|list| select::chooses_hosts(&list.filter));
         let text = if !rule.allow.contains(&Consent::Power) {
             format!("kind {} needs `allow: [power]`", kind.name())
-        } else if !select::chooses_hosts(&rule.filter) {
+        } else if !select::chooses_hosts(&rule.filter) && !does_each_list_choose {
             "an export of this kind can take control of this host; name the trusted hosts in \
              `where`, such as `host: web1`"
                 .to_owned()

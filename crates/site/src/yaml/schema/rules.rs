@@ -220,6 +220,9 @@ fn rule_key(key: &str) -> Value {
                 "description": "limits for the number of exports; if they are violated, the rule \
                     keeps its previous exports"})
         }
+        "lists" => json!({"type": ["object", "null"],
+            "additionalProperties": object(&rule::LIST_KEYS, rule_key, &[]),
+            "description": "with `gather`: named lists, each with its own `where` and `expect`"}),
         "wait" => wait(),
         "after" => reference(
             "texts",

@@ -4,6 +4,7 @@
 mod edits;
 mod entries;
 mod first_results;
+mod named_lists;
 
 use super::*;
 use crate::exchange::records::record::{Seal, Sealed};
