@@ -11,7 +11,11 @@ use quorate_base::store::PREFIX;
 
 const VERSION: u32 = 1;
 const RANGES_MAX: usize = 64;
-const CLAIMS_MAX: usize = 32;
+const CLAIMS_MAX: usize = 64;
+/// How many seconds a start may be late. The store needs a few of them to elect a leader.
+pub const LATENESS_MAX: i64 = 15;
+/// Between clocks that differ by more seconds, starts can be missed.
+const CLOCK_SKEW_MAX: i64 = 120;
 
 /// Every host may write below `kv/`. The key of a `kv` resource has no further slash.
 pub fn key(lock: &str) -> String {
@@ -42,11 +46,13 @@ pub struct JobStarts {
     taken: Vec<TakenRange>,
     /// The latest claims, in the order in which they have won.
     claims: Vec<StartClaim>,
+    /// How far the slowest clock had got lately. `None` while the clocks agree.
+    slow_host_at: Option<i64>,
 }
 
 impl Default for JobStarts {
     fn default() -> Self {
-        JobStarts { v: VERSION, taken: Vec::new(), claims: Vec::new() }
+        JobStarts { v: VERSION, taken: Vec::new(), claims: Vec::new(), slow_host_at: None }
     }
 }
 
@@ -73,16 +79,27 @@ impl JobStarts {
         self.claims.iter().rev().filter_map(|claim| claim.next).find(|next| !self.is_taken(*next))
     }
 
-    /// The next start of a host whose clock is behind. Such a host shows itself by taking a start
-    /// after a later one has been taken.
-    pub fn next_of_slow_host(&self) -> Option<i64> {
-        let mut highest = i64::MIN;
-        let mut found = None;
-        for claim in &self.claims {
-            highest = highest.max(claim.start);
-            found = claim.next.filter(|next| *next < highest && !self.is_taken(*next)).or(found);
-        }
-        found
+    /// Whether a host for which this start is due has a slower clock than another one.
+    fn is_behind(&self, start: i64) -> bool {
+        let near = start + LATENESS_MAX + 1..=start + CLOCK_SKEW_MAX;
+        self.claims.iter().any(|claim| near.contains(&claim.start))
+    }
+
+    /// Whether a slow host must still tell the others that it has got as far as this start.
+    pub fn lacks_slow_host(&self, start: i64) -> bool {
+        self.is_behind(start)
+            && self.slow_host_at.is_none_or(|at| at <= start - LATENESS_MAX || at > start)
+    }
+
+    pub fn note_slow_host(&mut self, start: i64) {
+        self.slow_host_at = Some(start);
+    }
+
+    /// The first open start before `own` that a slow host has yet to reach.
+    pub fn left_to_slow_host(&self, own: i64) -> Option<i64> {
+        let slow = self.slow_host_at.filter(|at| *at >= own - CLOCK_SKEW_MAX)?;
+        let open = self.claims.iter().filter_map(|claim| claim.next);
+        open.filter(|next| (slow..own).contains(next) && !self.is_taken(*next)).min()
     }
 
     /// Adds a start that is not taken.
@@ -130,7 +147,7 @@ mod tests {
         let mut starts = JobStarts::default();
         take_all(&mut starts, NOW, 5_000);
         assert!((0..5_000).all(|number| starts.is_taken(NOW + 3 * number)));
-        assert!(starts.encode().len() < 5_000);
+        assert!(starts.encode().len() < 8_000);
     }
 
     #[test]

@@ -11,8 +11,6 @@ use quorate_exchange::job_starts::{JobStarts, StartClaim};
 
 pub(super) const RETRY_DELAY: Duration = Duration::from_millis(500);
 const ATTEMPT_LIMIT: Duration = Duration::from_secs(5);
-/// Between clocks that differ by more seconds, starts can be missed.
-const CLOCK_SKEW_MAX: i64 = 120;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ClaimResult {
@@ -61,8 +59,7 @@ impl JobTask {
     /// host may die first. They are open only if this one has been away.
     async fn catch_up(&self, own: i64) {
         let Some(starts) = self.read().await else { return };
-        let is_near = |start: &i64| (own - CLOCK_SKEW_MAX..own).contains(start);
-        let mut next = self.still_scheduled(starts.next_of_slow_host().filter(is_near)).await;
+        let mut next = self.still_scheduled(starts.left_to_slow_host(own)).await;
         while let Some(start) = next.filter(|start| *start < own && !starts.is_taken(*start)) {
             next = self.start_after(start).await;
             self.try_start(start, next, self.machine.now() + LATENESS_MAX).await;
@@ -133,15 +130,22 @@ impl JobTask {
         if starts.has_won(claim) {
             return Ok(ClaimResult::Won);
         }
-        if is_late || starts.is_taken(claim.start) {
+        let is_open = !starts.is_taken(claim.start);
+        let is_slow = starts.lacks_slow_host(claim.start);
+        if is_late || !(is_open || is_slow) {
             return Ok(ClaimResult::Lost);
         }
 
-        starts.take(claim);
-        *has_written = true;
+        if is_slow {
+            starts.note_slow_host(claim.start);
+        }
+        if is_open {
+            starts.take(claim);
+            *has_written = true;
+        }
         let put = Op::Put { key, value: starts.encode(), lease: None };
         let txn = Txn { when: vec![is_unchanged], then: vec![put] };
         let committed = self.store.txn(txn).await.map_err(|error| error.to_string())?;
-        Ok(if committed.applied { ClaimResult::Won } else { ClaimResult::Undecided })
+        Ok(if committed.applied && is_open { ClaimResult::Won } else { ClaimResult::Undecided })
     }
 }

@@ -18,15 +18,12 @@ use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::spec::Fields;
 use quorate_base::store::Store;
 use quorate_base::task;
-use quorate_exchange::job_starts;
+use quorate_exchange::job_starts::{self, LATENESS_MAX};
 use quorate_exchange::turns::of_kind;
 use quorate_protocol::verdict::{HostProblem, ProblemKind};
 use quorate_resources::engine::{Engine, State};
 use quorate_resources::graph::Graph;
 use quorate_resources::kind::SharedJob;
-
-/// How many seconds a start may be late. The store needs a few of them to elect a leader.
-const LATENESS_MAX: i64 = 15;
 
 /// The clock, the calendar and the unit of a job. All times are in Unix seconds.
 #[async_trait]

@@ -166,13 +166,18 @@ impl Cluster {
     }
 }
 
+/// `QUORATE_SEEDS=N` tries more.
+fn seeds() -> u64 {
+    std::env::var("QUORATE_SEEDS").map_or(6, |count| count.parse().expect("a number"))
+}
+
 async fn pass(seconds: u64) {
     sleep(Duration::from_secs(seconds)).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn each_start_runs_once_while_any_host_is_up() {
-    for seed in 0..6 {
+    for seed in 0..seeds() {
         let mut dice = Dice::new(dice::seed_offset() + seed);
         let mut cluster = Cluster::start(&[0, 60, [0, 30, 60][dice.index(3)]]).await;
         for _ in 0..40 {
@@ -196,7 +201,7 @@ async fn each_start_runs_once_while_any_host_is_up() {
 
 #[tokio::test(start_paused = true)]
 async fn no_start_runs_twice_whatever_fails() {
-    for seed in 0..6 {
+    for seed in 0..seeds() {
         let mut dice = Dice::new(dice::seed_offset() + seed);
         let mut cluster = Cluster::start(&[-3600, 60, 0]).await;
         for _ in 0..100 {

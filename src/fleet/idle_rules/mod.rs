@@ -163,7 +163,8 @@ impl IdleRules {
     }
 
     fn note_rules(&mut self, host: &SurveyedHost) {
-        for rule in host.program.full_rules() {
+        // A rule with lists selects its exports through those.
+        for rule in host.program.full_rules().filter(|rule| rule.lists.is_empty()) {
             let is_here = |hosts| is_among(hosts, &host.me.host, &host.me.labels);
             // Only Puppet knows what its code exports.
             if !rule.hosts.as_ref().is_none_or(is_here) || rule.kinds.iter().any(|it| it == PUPPET)

@@ -54,8 +54,8 @@ impl Paths {
     }
 }
 
-/// The paths in the manual for authors are those of the reader's own book.
-const AUTHORS: &str = "book/authors/";
+/// The paths in the manual for authors, and in the stored samples, are those of another book.
+const OTHER_BOOKS: [&str; 2] = ["book/authors/", "xtask/tests/books/stored/"];
 
 /// Reports broken relative links, and backticked paths that do not exist.
 pub(super) fn check_paths(path: &str, text: &str, paths: &Paths) -> Vec<Finding> {
@@ -67,7 +67,10 @@ pub(super) fn check_paths(path: &str, text: &str, paths: &Paths) -> Vec<Finding>
     };
     for (event, place) in Parser::new(text).into_offset_iter() {
         match event {
-            Event::Code(word) if !path.starts_with(AUTHORS) && paths.means_a_path(&word) => {
+            Event::Code(word)
+                if !OTHER_BOOKS.iter().any(|book| path.starts_with(book))
+                    && paths.means_a_path(&word) =>
+            {
                 let beside = resolve(folder, &word);
                 if !paths.has(&word) && !beside.is_some_and(|beside| paths.has(&beside)) {
                     dead(&word, place);

@@ -130,7 +130,11 @@ impl Source {
         for form in forms.take_while(|_| !names.is_empty()) {
             form.each_text(&mut |text| {
                 found.extend(text.template.reads.iter().filter_map(|read| {
-                    let name = read.keys.first().filter(|name| names.contains(name))?;
+                    // The break after a map belongs to none of its values.
+                    let [name] = &read.keys[..] else { return None };
+                    if !names.contains(&name) {
+                        return None;
+                    }
                     let rest = text.template.texts.rest(read);
                     let written = (read.root == "vars").then(|| read.written())?;
                     let rest = rest.strip_prefix(&written)?.trim_start().strip_prefix("}}")?;

@@ -80,7 +80,14 @@ pub(super) fn run(
     let whose = if options.jobs > 1 { format!("{}: ", chapter.name) } else { String::new() };
     let progress = |block: &Block| match &narrator {
         Some(narrator) => narrator.announce(block),
-        None => note(options, &format!("  {whose}{:<28} {}", block.label(), block.place_name())),
+        None => {
+            // The heading has named the page. An included or an earlier page has its own lines.
+            let mut label = block.label();
+            if label == block.at.to_string() && block.at.file == chapter.source.at(0).file {
+                label = format!("at line {}", block.at.line);
+            }
+            note(options, &format!("  {whose}{label:<28} {}", block.place_name()));
+        }
     };
     let finished = |block: &Block, seen: &Seen| {
         if let Some(narrator) = &narrator {

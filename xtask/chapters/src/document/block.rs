@@ -161,7 +161,7 @@ pub enum Place {
 }
 
 impl Place {
-    /// Its nodes, in a cluster that has `all`. A run first replaces what depends on captured values.
+    /// Its nodes, in a cluster that has `all`. A run first fills in the captured values.
     pub(crate) fn nodes(&self, all: &[String]) -> Vec<String> {
         match self {
             Place::All | Place::Running => all.to_vec(),

@@ -90,7 +90,12 @@ pub(super) fn after_failure(
         } else {
             "its package to `packages`, or its file to `programs`"
         };
-        format!("{program} is not on this node; add {place}")
+        let elsewhere = if machines.offered.is_empty() {
+            ""
+        } else {
+            "check that the page installs it on this one, or else "
+        };
+        format!("{program} is not on this node; {elsewhere}add {place}")
     } else if let Some(package) = unknown_package(got) {
         format!(
             "the node's repository lacks `{package}`; correct the name, or add it to `packages`"
@@ -109,6 +114,8 @@ pub(super) fn after_failure(
         "the node may not change its network; add `net_admin = true` to the header".to_owned()
     } else if !machines.systemd && got.command.contains("systemctl") {
         "systemd does not run on this node; add `systemd = true` to the header".to_owned()
+    } else if !console.answers.is_empty() {
+        format!("check the block's `answers`, and the steps before it; {expect}")
     } else {
         expect
     }

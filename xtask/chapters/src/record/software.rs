@@ -26,7 +26,8 @@ impl NodeSoftware {
     }
 }
 
-/// What the nodes have from their start, or in their repository. Stored records name this, without versions.
+/// What the nodes have from their start, or in their repository. Stored records name this,
+/// without versions.
 pub(crate) fn of_image(header: &Header, ask: Ask<'_>) -> Vec<NodeSoftware> {
     let debian = NodeSoftware::new("Debian", Some("13".to_owned()));
     let Some(machines) = &header.machines else {

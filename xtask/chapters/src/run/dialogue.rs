@@ -113,7 +113,8 @@ impl Runner<'_> {
                 self.is_stuck = true;
                 let limit = humantime::format_duration(console.timeout);
                 let last = self.cluster.generalise(lines.last().map_or("", String::as_str));
-                format!("no prompt within {limit}; the last line is `{last}`")
+                let advice = "if that is a question, add its answer to `answers`";
+                format!("no prompt within {limit}; the last line is `{last}`; {advice}")
             }
             Some(end) => return Ok(Ended::new(end, lines)),
         };

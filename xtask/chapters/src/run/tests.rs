@@ -219,8 +219,8 @@ fn eventually_goes_back_to_the_wrong_part_of_an_output() {
 #[test]
 fn record_is_the_same_whichever_node_was_elected() {
     let chapter = good(
-        "@run eventually capture='LEADER:leader (\\w+)'\n```console\n$ status\nleader [..]\nh1 h2 h3\n\
-         ```\n@run id=b\n```console\n$ kill ${LEADER}\nkilled ${LEADER}\n```\n\
+        "@run eventually capture='LEADER:leader (\\w+)'\n```console\n$ status\nleader [..]\n\
+         h1 h2 h3\n```\n@run id=b\n```console\n$ kill ${LEADER}\nkilled ${LEADER}\n```\n\
          @file=x.yaml node=${LEADER} to=/x\n```yaml\n```\n",
     );
     let record = |leader: &str| {

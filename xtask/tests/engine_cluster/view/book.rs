@@ -31,7 +31,7 @@ const CLIPS: [(&str, &[&str]); 7] = [
     (
         "failures",
         &[
-            "h1 is killed",
+            " is killed",
             "asks for votes",
             "votes for",
             "without one",
@@ -120,7 +120,7 @@ fn engine_clips_play_from_files_and_without_scripts() {
     assert_eq!(of_book, of_picture);
 
     page.0.go(&format!("{}?search=votes+asks+killed", address("index"))).unwrap();
-    page.shows("a[href*='failures.html?highlight=']", "Split the network");
+    page.shows("a[href*='failures.html?highlight=']", "Kill the leader");
 }
 
 #[test]

@@ -29,6 +29,7 @@ fn risky_way_of_a_secret_gets_a_warning() {
         ("", &file("content: a, export: {to: ['{{ vars.peer }}'], seal: [content]}"), "a fact"),
         ("", &file("content: 'u:{{ vars.pw }}@db'"), "the secret pw ends with a line break"),
         ("", &file("content: 'u:{{ vars.pw | string }}@db'"), ""),
+        ("", &file("content: 'u:{{ vars.pw.key }}@db'"), ""),
         ("", &file("content: 'u:{{ vars.pw | trim }}@db {{ vars.pw }}'"), ""),
     ] {
         let found = warnings(overrides, resources);

@@ -3,7 +3,7 @@
 //!
 //! | The page has | The draft writes |
 //! |---|---|
-//! | a prompt, a comment or an instruction that names a machine | `node`, unless the block names it |
+//! | a prompt, a comment or an instruction that names a machine | `node`, unless the block has it |
 //! | "Create", "Add to" or "Change" with one path | `file`, with `append` or `replace` |
 //! | `apt install`, or a well-known program | `packages` in the header |
 //! | commands in a block that is no shell block | `run` |
@@ -328,7 +328,13 @@ impl Author<'_> {
             None => {}
         }
 
-        let saved = |path: &str| format!("file to={path} [append|replace]");
+        let names = &self.machines.names;
+        let node = match &self.place {
+            _ if names.len() == 1 => String::new(),
+            Some(nodes) => format!(" node={}", nodes.join(",")),
+            None => format!(" node={}", names.join("|")),
+        };
+        let saved = |path: &str| format!("file to={path}{node} [append|replace]");
         let mut choices = Vec::from_iter(destination.paths.iter().map(|path| saved(path)));
         if choices.is_empty() {
             choices.extend([saved("/PATH"), "run".to_owned()]);

@@ -213,10 +213,10 @@ impl Author<'_> {
         let has_failed = |block: &Block| verdict.drifts.iter().any(|drift| drift.is_of(block));
         nodes.passed = chapter.blocks.iter().position(has_failed).unwrap_or(nodes.left.len());
         report::warnings(project, &verdict.warnings);
-        report::drifts(project, "", &verdict.drifts);
         if nodes.has_leftovers && !verdict.drifts.is_empty() {
             eprintln!("note: these nodes keep what earlier runs did; press Enter for new ones");
         }
+        report::drifts(project, "", &verdict.drifts);
         let result = if verdict.drifts.is_empty() { "passes" } else { "fails" };
         let seconds = since.elapsed().as_secs_f64();
         eprintln!("{}  {result} after {seconds:.2} s; ready for the next edit", chapter.name);

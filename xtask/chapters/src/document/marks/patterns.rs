@@ -5,7 +5,9 @@
 
 use super::comments::Expectation;
 use crate::document::pattern::Checked;
-use crate::document::{Block, Chapter, Console, Edit, Layout, Match, Pattern, Rules, Step};
+use crate::document::{
+    Block, Chapter, Console, Edit, Layout, Match, Pattern, Rules, Step, retired,
+};
 
 /// One line of expected output.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,6 +81,21 @@ pub(crate) fn examples<'l>(
 
 /// The edits that give each step of a block these rows.
 pub(crate) fn edits(chapter: &Chapter, block: &Block, mut steps: Vec<Vec<Row>>) -> Vec<Edit> {
+    // A value that the retired word `vary` covers needs no pattern.
+    let vary = block.console().map(|console| &console.page.vary).filter(|vary| !vary.is_empty());
+    if let Some(vary) = vary {
+        for row in steps.iter_mut().flatten() {
+            let mut covered = [block.rules.masked(&retired::mark_varying(&row.shown, vary))];
+            retired::ignore_varying(&mut covered);
+            if stands_for(&covered[0], &row.pattern, &block.rules) && covered[0] != row.shown {
+                row.pattern.clone_from(&row.shown);
+            }
+        }
+    }
+    edits_with_patterns(chapter, block, steps)
+}
+
+fn edits_with_patterns(chapter: &Chapter, block: &Block, mut steps: Vec<Vec<Row>>) -> Vec<Edit> {
     let Some(console) = block.console() else { return Vec::new() };
     let (source, page) = (&chapter.source, &console.page);
     // Nobody reads a hidden block, and no comment fits between the parts of a divided one.
@@ -124,7 +141,7 @@ pub(crate) fn edits_for_own_patterns(chapter: &Chapter, block: &Block) -> Vec<Ed
     let Some(console) = block.console() else { return Vec::new() };
     let Some(hidden) = console.steps.last().filter(|step| step.layout != Layout::Visible) else {
         let steps = console.steps.iter().map(|step| rows(chapter, block, step));
-        return edits(chapter, block, steps.collect());
+        return edits_with_patterns(chapter, block, steps.collect());
     };
 
     let Some((first, last)) = console.page.expectation else { return Vec::new() };

@@ -26,8 +26,8 @@ use crate::ui::Ui;
 /// tutorials take for granted, and Debian's priority *important*. Of that, a container has no use
 /// for what manages hardware: udev, dmidecode, ifupdown, dhcpcd-base and linux-sysctl-defaults.
 const BASE: &str = "busybox ca-certificates curl sudo adduser apt-utils cpio cron debconf-i18n \
-    e2fsprogs fdisk iproute2 iputils-ping kmod less logrotate nano netbase nftables readline-common \
-    sensible-utils vim-tiny whiptail";
+    e2fsprogs fdisk iproute2 iputils-ping kmod less logrotate nano netbase nftables \
+    readline-common sensible-utils vim-tiny whiptail";
 
 /// Installs the files in `/packages`. No service starts meanwhile, and each node later gets its own
 /// machine ID.
