@@ -16,7 +16,13 @@ fn engine_redis_loses_no_write_in_a_restart_or_a_rotation() {
     nodes.cluster(&["cp", site.to_str().unwrap(), "h1:/root/site"]);
 
     // Each part has its own time limit.
-    for part in ["install_servers", "change_setting", "rotate_password", "block_switchover"] {
+    for part in [
+        "install_servers",
+        "change_setting",
+        "rotate_password",
+        "drain_primary",
+        "block_switchover",
+    ] {
         let script = [include_str!("prelude.sh"), include_str!("primary.sh"), part].concat();
         for result in nodes.sh(&script).lines().filter_map(|line| line.strip_prefix("result: ")) {
             eprintln!("{part}: {result}");

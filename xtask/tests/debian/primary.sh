@@ -87,6 +87,17 @@ rotate_password() {
     has_all_writes
 }
 
+drain_primary() {
+    old=$(primary)
+    quorate pause --drain --on "$old"
+    [ "$(primary)" != "$old" ]
+    quorate resume --on "$old"
+    soon is_in_list "$old"
+    has_all_writes
+}
+
+is_in_list() { grep "server $1 " /etc/haproxy/haproxy.cfg; }
+
 block_switchover() {
     old=$(primary)
     sed -i 's/switchover: redis-switchover/switchover: echo not today; false/' site/roles/redis/role.yaml

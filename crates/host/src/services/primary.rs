@@ -94,12 +94,11 @@ impl TrackedService {
         host.around.deploy().filter(|_| is_finished && is_asked)
     }
 
-    /// Whether the next turn would take a working service away from a primary that has replicas.
+    /// Whether a stop would take a working service away from a primary that has replicas.
     fn role_matters(&self, peers: &LockPeers<'_>, host: HostView<'_>) -> bool {
         self.role_probe().is_some()
             && self.may_be_healthy(host)
             && !self.is_stopped(host)
-            && !self.only_reloads(host)
             && peers.states(self).is_none_or(|states| !states.is_empty())
     }
 
@@ -114,7 +113,10 @@ impl TrackedService {
         if !self.is_outdated() || host.around.is_rollback() || has_stopped_others {
             return None;
         }
-        if !self.role_matters(peers, host) || self.switchover.stage != SwitchoverStage::Idle {
+        if !self.role_matters(peers, host) || self.only_reloads(host) {
+            return None;
+        }
+        if self.switchover.stage != SwitchoverStage::Idle {
             return None;
         }
         if self.role(host) == Some(CheckHealth::Unchecked) {
@@ -147,7 +149,7 @@ impl TrackedService {
         (!has_replica).then(|| TurnWait::NoReplica(down.collect()))
     }
 
-    /// `None` if the next turn needs no switchover, whichever role the host has.
+    /// `None` if a stop needs no switchover, whichever role the host has.
     pub(super) fn switchover_request(
         &self,
         peers: &LockPeers<'_>,

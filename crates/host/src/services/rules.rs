@@ -131,7 +131,11 @@ impl<'a> TurnRules<'a> {
         tracked.wait_for_replicas(&self.peers(tracked)?, self.host)
     }
 
-    /// The switchover that must still come before the turn of a service.
+    pub(super) fn switchover_obstacle(&self, tracked: &'a TrackedService) -> Option<TurnWait> {
+        tracked.switchover_obstacle(self.now, &self.peers(tracked)?, self.host)
+    }
+
+    /// The switchover that must still come before a service stops.
     pub(super) fn switchover(&self, tracked: &'a TrackedService) -> Option<SwitchoverRequest> {
         let request = tracked.switchover_request(&self.peers(tracked)?, self.host)?;
         (tracked.switchover.stage != SwitchoverStage::Done).then_some(request)
@@ -151,7 +155,9 @@ impl<'a> TurnRules<'a> {
         {
             return Some(wait);
         }
-        if let Some(wait) = tracked.switchover_obstacle(self.now, &peers, self.host) {
+        if let Some(wait) =
+            self.switchover_obstacle(tracked).filter(|_| !tracked.only_reloads(self.host))
+        {
             return Some(wait);
         }
 

@@ -398,26 +398,33 @@ impl Turns {
         host: HostView<'_>,
     ) -> Vec<TurnEffect> {
         let rules = self.rules(now, gate, host);
-        let is_due = |own: &&TrackedService| {
-            self.waits.get(&own.subject()) == Some(&TurnWait::Switchover)
-                && own.switchover.stage == SwitchoverStage::Idle
-        };
-        let requests =
-            Vec::from_iter(self.wanting().filter(is_due).filter_map(|own| rules.switchover(own)));
+        let mut requests = BTreeMap::new();
+        for (subject, _) in self.waits.iter().filter(|(_, wait)| **wait == TurnWait::Switchover) {
+            for tracked in self.stopped_by(subject, &rules) {
+                if tracked.switchover.stage == SwitchoverStage::Idle {
+                    requests.extend(
+                        rules.switchover(tracked).map(|request| (tracked.id.clone(), request)),
+                    );
+                }
+            }
+        }
 
+        let is_host_leaving =
+            gate.has_asked(&Subject::Reboot) || gate.has_asked(&Subject::Maintenance);
         for tracked in self.services.values_mut() {
-            if tracked.wants_since.is_none() {
+            let is_wanted = is_host_leaving || tracked.wants_since.is_some();
+            if !is_wanted {
                 tracked.switchover.forget_failure();
             }
-            let keeps_place = tracked.wants_since.is_some()
-                && tracked.service.lock.iter().any(|lock| host.has_lock(lock));
-            if requests.iter().any(|request| request.service == tracked.id) {
+            let keeps_place =
+                is_wanted && tracked.service.lock.iter().any(|lock| host.has_lock(lock));
+            if requests.contains_key(&tracked.id) {
                 tracked.switchover.stage = SwitchoverStage::Running;
             } else if tracked.switchover.stage == SwitchoverStage::Done && !keeps_place {
                 tracked.switchover.stage = SwitchoverStage::Idle;
             }
         }
-        requests.into_iter().map(TurnEffect::SwitchOver).collect()
+        requests.into_values().map(TurnEffect::SwitchOver).collect()
     }
 
     /// Returns the probe whose result is now outdated.
@@ -602,9 +609,26 @@ impl Turns {
 
     /// The services of one turn wait together, so that none is drained for a failing switchover.
     fn switchover_wait<'a>(&'a self, subject: &Subject, rules: &TurnRules<'a>) -> Option<TurnWait> {
-        let tracked = self.wanting().find(|own| own.subject() == *subject)?;
-        let members = rules.plan(tracked).members;
-        members.iter().any(|own| rules.switchover(own).is_some()).then_some(TurnWait::Switchover)
+        let mut services = self.stopped_by(subject, rules).into_iter();
+        services.any(|own| rules.switchover(own).is_some()).then_some(TurnWait::Switchover)
+    }
+
+    /// The services that an interruption stops.
+    fn stopped_by<'a>(
+        &'a self,
+        subject: &Subject,
+        rules: &TurnRules<'a>,
+    ) -> Vec<&'a TrackedService> {
+        let Some(tracked) = self.wanting().find(|own| own.subject() == *subject) else {
+            return self
+                .services
+                .values()
+                .filter(|own| own.stage() != Some(TurnStage::Away))
+                .collect();
+        };
+        let mut members = rules.plan(tracked).members;
+        members.retain(|own| !own.only_reloads(rules.host));
+        members
     }
 
     /// The service whose lock this is, if the site does not name that lock.
@@ -659,7 +683,9 @@ impl Turns {
             }
             let mut present = Vec::from_iter(self.services.values());
             present.retain(|own| own.stage() != Some(TurnStage::Away));
-            let obstacle = present.iter().find_map(|own| rules.min_up(own));
+            let obstacle = present
+                .iter()
+                .find_map(|own| rules.min_up(own).or_else(|| rules.switchover_obstacle(own)));
 
             // A reboot is a turn. Maintenance needs the locks only to go down in good order.
             let mut locking = present;
@@ -667,8 +693,10 @@ impl Turns {
                 locking = self.services.values().collect();
             }
             // Other hosts may have to restart their proxies for a drain, so those locks come later.
-            let drains =
-                |own: &&TrackedService| own.service.lock.is_some() && !own.exports().is_empty();
+            let drains = |own: &&TrackedService| {
+                let hands_over = !own.exports().is_empty() || own.service.switchover.is_some();
+                own.service.lock.is_some() && hands_over
+            };
             if !gate.is_open(&subject) && locking.iter().any(drains) {
                 locking.retain(drains);
             }

@@ -146,8 +146,7 @@ struct Shop {
 impl Shop {
     fn new(seed: u64, trace: Option<String>) -> Shop {
         let mut dice = Dice::new(seed);
-        let mut shape = Shape::new(&mut dice);
-        shape.has_primary = shape.can_reload && seed.is_multiple_of(2);
+        let shape = Shape::of_seed(seed, &mut dice);
         let count = match shape {
             Shape { is_clustered: true, .. } => [3, 3, 5][dice.index(3)],
             Shape { has_pools: true, .. } => 5,
@@ -337,6 +336,15 @@ fn try_seeds(seeds: &[u64]) -> (u64, u64) {
     println!("{} seeds, {restarts} restarts, {bad_writes} writes of a bad release", seeds.len());
     assert!(kinds.is_empty(), "{kinds:?}");
     (restarts, bad_writes)
+}
+
+#[test]
+fn every_wait_ends_beside_a_primary() {
+    let has_primary = |seed: &u64| Shape::of_seed(*seed, &mut Dice::new(*seed)).has_primary;
+    let seeds = (dice::seed_offset() + SEEDS..).filter(has_primary);
+    let count = asked("QUORATE_SEEDS").unwrap_or(8);
+    let (restarts, _) = try_seeds(&Vec::from_iter(seeds.take(count as usize)));
+    assert!(restarts > count, "little happens");
 }
 
 // tier: repeat with QUORATE_SEEDS=1000

@@ -361,3 +361,12 @@ fn failed_switchover_stops_nothing_and_is_repeated() {
     shop.pass(2 * LONG_ENOUGH);
     assert_eq!(shop.count_running(&release), 3);
 }
+
+#[test]
+fn primary_switches_over_before_a_maintenance() {
+    let mut shop = Shop::settled(WITH_PRIMARY);
+    let name = shop.hosts[0].machine.name.clone();
+    shop.hosts[0].machine.pause = Some(true);
+    shop.pass_until(|shop, _| !shop.cluster.exports.contains_key(&name));
+    assert!(!shop.cluster.is_primary(&name));
+}

@@ -58,18 +58,19 @@ pub(super) struct Shape {
 }
 
 impl Shape {
-    pub(super) fn new(dice: &mut Dice) -> Shape {
+    pub(super) fn of_seed(seed: u64, dice: &mut Dice) -> Shape {
         let is_clustered = dice.one_in(5);
+        let can_reload = !is_clustered && dice.one_in(3);
         Shape {
             is_clustered,
-            can_reload: !is_clustered && dice.one_in(3),
+            can_reload,
             has_side: !is_clustered && dice.one_in(3),
             has_migration: dice.one_in(3),
             has_template: dice.one_in(2),
             gathers_conf: dice.one_in(3),
             has_default_lock: !is_clustered && dice.one_in(2),
             has_pools: !is_clustered && dice.one_in(4),
-            has_primary: false,
+            has_primary: can_reload && seed.is_multiple_of(2),
         }
     }
 

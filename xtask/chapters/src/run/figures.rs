@@ -69,7 +69,7 @@ impl Runner<'_> {
         for state in states {
             let named = &self.left.named_nodes;
             // After an election, a node that the picture does not name is another one in each run.
-            let own_name = Some(&state.name).filter(|_| named.is_empty());
+            let own_name = named.is_empty().then_some(&state.name);
             let word = own_name.or(named.word_for(&state.name, &words));
             let word = word.or(named.switched_off_as(&state.name)).cloned();
 
