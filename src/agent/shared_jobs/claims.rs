@@ -25,7 +25,7 @@ impl JobTask {
     /// An end of the task never comes between a claim and its run.
     pub(super) async fn claim_starts(&self) {
         // A quick restart of the agent loses no start. But a new job does not begin in the past.
-        let is_known = self.read().await.is_some();
+        let is_known = self.may_look_back && self.read().await.is_some();
         let mut next =
             self.start_after(self.machine.now() - if is_known { LATENESS_MAX } else { 0 }).await;
         while let Some(start) = next {

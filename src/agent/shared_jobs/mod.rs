@@ -7,7 +7,7 @@ mod misses;
 #[cfg(test)]
 mod simulation;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -70,6 +70,8 @@ struct JobTask {
     store: Arc<dyn Store>,
     machine: Arc<dyn JobMachine>,
     warnings: Warnings,
+    /// False if a timer may just have run the last starts.
+    may_look_back: bool,
     end: CancellationToken,
 }
 
@@ -115,6 +117,8 @@ pub(super) struct SharedJobs {
     host: HostName,
     /// The fields with which each task has begun, and what ends it.
     running: BTreeMap<ResourceId, (Fields, DropGuard)>,
+    /// The jobs that have had a timer, or have been absent, since they last had a task.
+    without_lock: BTreeSet<ResourceId>,
     warnings: Warnings,
     changes: watch::Receiver<BTreeMap<ResourceId, String>>,
 }
@@ -122,7 +126,14 @@ pub(super) struct SharedJobs {
 impl SharedJobs {
     pub(super) fn new(store: Arc<dyn Store>, host: HostName) -> Self {
         let (warnings, changes) = watch::channel(BTreeMap::new());
-        SharedJobs { store, host, running: BTreeMap::new(), warnings, changes }
+        SharedJobs {
+            store,
+            host,
+            running: BTreeMap::new(),
+            without_lock: BTreeSet::new(),
+            warnings,
+            changes,
+        }
     }
 
     /// A host takes part in a job from the moment at which its resource has written the unit.
@@ -140,7 +151,10 @@ impl SharedJobs {
             {
                 continue;
             }
-            let Some(job) = SharedJob::of(&vertex.id, &vertex.fields) else { continue };
+            let Some(job) = SharedJob::of(&vertex.id, &vertex.fields) else {
+                self.without_lock.insert(vertex.id.clone());
+                continue;
+            };
             let end = CancellationToken::new();
             self.running
                 .insert(vertex.id.clone(), (vertex.fields.clone(), end.clone().drop_guard()));
@@ -151,6 +165,7 @@ impl SharedJobs {
                 store: self.store.clone(),
                 machine: Arc::new(job),
                 warnings: self.warnings.clone(),
+                may_look_back: !self.without_lock.remove(&vertex.id),
                 end,
             };
             task::spawn(job.run());

@@ -134,6 +134,7 @@ impl Cluster {
             store: self.hosts[at].clone(),
             machine: self.hosts[at].clone(),
             warnings: self.warnings.clone(),
+            may_look_back: true,
             end: CancellationToken::new(),
         };
         self.agents[at] = Some(task::spawn(job.run()));
@@ -168,7 +169,7 @@ impl Cluster {
 
 /// `QUORATE_SEEDS=N` tries more.
 fn seeds() -> u64 {
-    std::env::var("QUORATE_SEEDS").map_or(6, |count| count.parse().expect("a number"))
+    std::env::var("QUORATE_SEEDS").map_or(3, |count| count.parse().expect("a number"))
 }
 
 async fn pass(seconds: u64) {

@@ -9,6 +9,7 @@ mod failures;
 mod losses;
 mod mismatch;
 mod moves;
+mod primaries;
 mod purge;
 mod services;
 
@@ -368,6 +369,9 @@ fn exports(
             let export = Export { address: address.clone(), content, revision, labels, to };
             all.insert(address, Arc::new(export));
         }
+    }
+    for address in primaries::unpublished_exports(scene, site, |programs| program(programs)) {
+        all.remove(&address);
     }
     all.into_values().collect()
 }
