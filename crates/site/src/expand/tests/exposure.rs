@@ -4,12 +4,16 @@ use super::*;
 
 /// The warnings for a site with the secret `pw`, which ends with a line break.
 fn warnings(more_overrides: &str, resources: &str) -> String {
+    warnings_with("word\n", more_overrides, resources)
+}
+
+fn warnings_with(secret: &str, more_overrides: &str, resources: &str) -> String {
     let reading = reading(&format!(
         "vars: {{pw: , copy: '{{{{ vars.pw }}}}', peer: 'h{{{{ me.facts.cpus }}}}'}}\n\
          overrides: [{{hosts: [h1], secrets: {{pw: pw.age}}}}, {more_overrides}]\n\
          resources: {{{resources}}}\n--- pw.age\n"
     ));
-    let secrets = [("pw.age".to_owned(), Ok("word\n".to_owned()))].into();
+    let secrets = [("pw.age".to_owned(), Ok(secret.to_owned()))].into();
     let private = Private { secrets, ..Private::default() };
     let source = reading.source.unwrap();
     let expansion = source.for_host(Machine::new("h1").with(&private), &mut Memo::default());
@@ -29,12 +33,17 @@ fn risky_way_of_a_secret_gets_a_warning() {
         ("", &file("content: a, export: {to: ['{{ vars.peer }}'], seal: [content]}"), "a fact"),
         ("", &file("content: 'u:{{ vars.pw }}@db'"), "the secret pw ends with a line break"),
         ("", &file("content: 'u:{{ vars.pw | string }}@db'"), ""),
-        ("", &file("content: 'u:{{ vars.pw.key }}@db'"), ""),
         ("", &file("content: 'u:{{ vars.pw | trim }}@db {{ vars.pw }}'"), ""),
     ] {
         let found = warnings(overrides, resources);
         assert!(found.contains(warning) && found.is_empty() == warning.is_empty(), "{found}");
     }
+}
+
+#[test]
+fn line_break_after_a_map_cuts_none_of_its_values() {
+    let file = "file: [{name: /f, mode: '0600', content: 'u:{{ vars.pw.key }}@db'}]";
+    assert_eq!(warnings_with("key: word\n", "", file), "");
 }
 
 #[test]
