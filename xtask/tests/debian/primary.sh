@@ -89,7 +89,7 @@ rotate_password() {
 
 drain_primary() {
     old=$(primary)
-    quorate pause --drain --on "$old"
+    quorate pause --drain --on "$old" 10m
     [ "$(primary)" != "$old" ]
     quorate resume --on "$old"
     soon is_in_list "$old"
