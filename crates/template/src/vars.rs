@@ -84,12 +84,7 @@ impl<'a> Vars<'a> {
 
     /// Provides the variables for a rule that combines many exports into one resource. The variable
     /// `exports` contains the given subjects, in the same order. The variable `me` describes this
-    /// host.
-    pub fn of_all(subjects: &[Subject<'a>], me: &'a ThisHost) -> Self {
-        Vars::of_lists(subjects, Vec::new(), me)
-    }
-
-    /// Like [`Vars::of_all`], and provides the variable `lists` too, unless there are none.
+    /// host. The variable `lists` exists only if there are any.
     pub fn of_lists(
         subjects: &[Subject<'a>],
         lists: Vec<ListEntries<'a>>,

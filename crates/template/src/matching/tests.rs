@@ -62,7 +62,8 @@ fn truth(source: &str) -> Result<bool, String> {
 /// Evaluates a template with the exports of these hosts.
 fn gathered(source: &str, hosts: &[&str]) -> Result<String, String> {
     let template = Template::new(source, Scope::Gather)?;
-    with(hosts, |all, me| template.text(&Vars::of_all(all, me))).map_err(|error| error.to_string())
+    with(hosts, |all, me| template.text(&Vars::of_lists(all, Vec::new(), me)))
+        .map_err(|error| error.to_string())
 }
 
 #[test]
