@@ -192,9 +192,10 @@ fn assert_bounded(inputs: &[(usize, usize)], shares: u32) {
         fields,
     };
     let me = ThisHost::new(host.clone());
-    let all = Vec::from_iter(
-        inputs.iter().map(|(count, fields)| Vars::of_all(&vec![subject(fields); *count], &me)),
-    );
+    let all =
+        Vec::from_iter(inputs.iter().map(|(count, fields)| {
+            Vars::of_lists(&vec![subject(fields); *count], Vec::new(), &me)
+        }));
     let most = Cell::new((Duration::ZERO, 0));
     let within = |source: &str| {
         all.iter().try_for_each(|vars| {

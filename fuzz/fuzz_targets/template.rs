@@ -48,7 +48,7 @@ fuzz_target!(|text: &str| {
         }
     }
     if let Ok(template) = Template::new(source, Scope::Gather) {
-        bounded(&template, &Vars::of_all(&[subject; 3], &me));
+        bounded(&template, &Vars::of_lists(&[subject; 3], Vec::new(), &me));
     }
     let path = Template::new("/srv/{{ name }}/x", Scope::Export).expect("it is one");
     if let Ok(path) = path.path(&vars) {
