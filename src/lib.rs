@@ -50,7 +50,8 @@ mod stderr;
 
 pub use quorate_base::{diag, events, facts, ident, metrics, seal, spec, store};
 pub use quorate_cluster as cluster;
+pub use quorate_engine::{graph, picture, scheduler};
 pub use quorate_exchange::{deploy, exchange, gate, jobs, locks, questions, turns};
-pub use quorate_resources::{engine, graph, kind, picture};
+pub use quorate_kinds::kind;
 pub use quorate_site::{expand, yaml};
 pub use quorate_template::matching;

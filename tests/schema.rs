@@ -9,7 +9,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use quorate::spec::rule::{duration, seconds};
-use quorate::{expand, kind, yaml};
+use quorate::{expand, yaml};
+use quorate_kinds::builtin;
 use saphyr_parser::{Event, Parser, ScalarStyle};
 use serde_json::{Map, Value, json};
 
@@ -75,7 +76,7 @@ fn schema_rejects_every_misspelt_key() {
         let resource = json!({"name": "n", key: value});
         json!({"graph": "g", "resources": {kind: [resource]}})
     };
-    for kind in kind::all() {
+    for kind in builtin::all() {
         for field in kind.fields() {
             assert!(fits(&file(kind.name(), field.name, Value::Null)), "{}", field.name);
             let misspelt = format!("{}x", field.name);
@@ -141,7 +142,7 @@ fn schemas_of_sites_describe_the_keys_of_the_reader() {
         assert_eq!(names, keys.iter().copied().collect());
         assert!(described.values().all(|key| key["description"].is_string()), "{keys:?}");
     }
-    for kind in kind::all() {
+    for kind in builtin::all() {
         let described = &role["$defs"][format!("resource-{}", kind.name())]["properties"];
         for field in kind.fields() {
             assert_eq!(described[field.name]["description"], field.doc, "{}", field.name);

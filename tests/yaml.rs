@@ -9,8 +9,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use quorate::diag::render;
-use quorate::graph::{Origin, compile};
+use quorate::graph::compile;
 use quorate::yaml;
+use quorate_kinds::kind::Origin;
 
 #[test]
 fn check_gives_expected_answer_for_every_file() {

@@ -3,11 +3,12 @@
 use serde::{Deserialize, Serialize};
 
 use quorate_base::secrets;
+use quorate_engine::graph::{Graph, Program};
+use quorate_engine::picture::Picture;
+use quorate_kinds::builtin::file::result_path;
+use quorate_kinds::kind::{Origin, Vertex, str_field};
+use quorate_kinds::shared::paths::mode::lets_all_read;
 use quorate_protocol::snapshot::FileReport;
-use quorate_resources::graph::{Graph, Origin, Program, Vertex};
-use quorate_resources::kind::file::result_path;
-use quorate_resources::kind::{lets_all_read, str_field};
-use quorate_resources::picture::Picture;
 
 /// A longer content is left out.
 const CONTENT_BYTES_MAX: usize = 64 << 10;

@@ -26,7 +26,7 @@ use quorate_base::disk::RECORDS;
 use quorate_base::ident::HostName;
 use quorate_base::state_file::{self, Survives};
 use quorate_exchange::questions::CopyText;
-use quorate_resources::kind::{COPIES_BYTES_MAX, COPY_BYTES_MAX, Replaced};
+use quorate_machine::replaced::{COPIES_BYTES_MAX, COPY_BYTES_MAX, Replaced};
 
 const FOLDER: &str = "copies";
 const MARKS: &str = "secret-files";

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use quorate_base::ident::ResourceId;
-use quorate_resources::graph::{Graph, Vertex};
-use quorate_resources::kind::private;
+use quorate_engine::graph::Graph;
+use quorate_kinds::kind::{Vertex, private};
 
 pub(super) fn of(graph: &Graph) -> BTreeSet<PathBuf> {
     let edits = ["line", "setting"].into_iter().flat_map(|kind| {

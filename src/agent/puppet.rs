@@ -6,11 +6,12 @@ use std::sync::Arc;
 
 use super::graph_file::read::ParsedFile;
 use quorate_base::ident::HostName;
-use quorate_resources::graph::catalog::{self, Compilation, Splice};
-use quorate_resources::graph::{Collected, Program};
-use quorate_resources::kind::puppet::catalog::{Catalog, Inputs, Installation, Setup};
-use quorate_resources::kind::puppet::{DATA, Exports, PUPPET, Worker};
-use quorate_resources::kind::str_field;
+use quorate_engine::graph::catalog::{self, Compilation, Splice};
+use quorate_engine::graph::{Collected, Program};
+use quorate_kinds::builtin::puppet::catalog::{Catalog, Inputs, Installation, Setup};
+use quorate_kinds::builtin::puppet::{DATA, Exports, Worker};
+use quorate_kinds::kind::str_field;
+use quorate_kinds::names::PUPPET;
 use quorate_template::matching::{Globs, ThisHost};
 
 /// The state of a program that uses Puppet.

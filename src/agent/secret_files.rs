@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use quorate_base::ident::HostName;
+use quorate_engine::graph::Graph;
 use quorate_exchange::exchange::{Content, Exports};
-use quorate_resources::graph::{Graph, Origin, Vertex};
-use quorate_resources::kind::private;
-use quorate_resources::kind::puppet::{PUPPET, SENSITIVE};
+use quorate_kinds::builtin::puppet::SENSITIVE;
+use quorate_kinds::kind::{Origin, Vertex, private};
+use quorate_kinds::names::PUPPET;
 use quorate_site::expand::SecretHolders;
 
 /// The hosts that have a sealed export.

@@ -13,7 +13,7 @@ pub use quorate_cluster::runtime::ClusterSettings;
 use quorate_cluster::tls::Secret;
 use quorate_exchange::deploy::harm::Harms;
 use quorate_exchange::desired::Overrides;
-use quorate_resources::ledger::UndoForecast;
+use quorate_kinds::steps::UndoForecast;
 
 /// The settings of `quorate run`.
 #[derive(Clone, Debug)]
@@ -31,7 +31,7 @@ pub struct Settings {
     /// The source of the graph.
     pub input: Input,
     /// How to start Puppet, if the graph needs it.
-    pub puppet: quorate_resources::kind::puppet::catalog::Installation,
+    pub puppet: quorate_kinds::builtin::puppet::catalog::Installation,
     /// A separate file with collect rules.
     pub rules: Option<PathBuf>,
     /// The private key that decrypts the secrets of a site.

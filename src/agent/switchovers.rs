@@ -8,7 +8,7 @@ use quorate_base::events::{Action, Event, Kind, journal};
 use quorate_base::ident::ResourceId;
 use quorate_base::secrets;
 use quorate_host::services::SwitchoverRequest;
-use quorate_resources::kind::primary::{SwitchoverOutcome, switch_over};
+use quorate_kinds::builtin::probe::switchover::{SwitchoverOutcome, switch_over};
 
 /// With `Ok`, this host is not the primary of the service now.
 pub(super) struct EndedSwitchover {

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::store::memory::MemoryStore;
-use quorate_resources::graph::Graph;
-use quorate_resources::kind::{Context, InGraph};
+use quorate_engine::graph::Graph;
+use quorate_kinds::kind::{Context, InGraph};
 
 /// A context that allows changes. It has a new store in memory.
 pub(super) fn context() -> Context {

@@ -10,7 +10,7 @@ use crate::agent::Surroundings;
 use crate::fleet::connection::logins;
 use crate::protocol::socket::{self, Topic};
 use quorate_base::ident::HostName;
-use quorate_resources::kind::process::environment::AGENT_VARIABLE;
+use quorate_machine::process::environment::AGENT_VARIABLE;
 
 /// The flags that choose an agent.
 #[derive(clap::Args, Clone, Default)]

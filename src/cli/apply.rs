@@ -28,8 +28,8 @@ use quorate_base::facts::Facts;
 use quorate_base::ident::{HostName, shown};
 use quorate_base::secrets::age::{self, SecretFlaw};
 use quorate_cluster::tls::Secret;
+use quorate_engine::graph::Program;
 use quorate_exchange::questions::Decision;
-use quorate_resources::graph::Program;
 use quorate_template::matching::ThisHost;
 
 const HELP: &str = "\

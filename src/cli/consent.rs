@@ -11,7 +11,7 @@ use crate::stderr::tell;
 use quorate_base::task;
 use quorate_exchange::deploy::consent::UndoCommand;
 use quorate_exchange::deploy::harm::{HarmfulChange, Harms};
-use quorate_resources::gate::Risk;
+use quorate_kinds::risk::Risk;
 
 /// The consent that the command line gives.
 #[derive(clap::Args)]

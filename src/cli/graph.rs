@@ -13,8 +13,8 @@ use super::outcome::{CommandResult, Completed};
 use crate::agent::collected_files::{CollectedFiles, RunningPicture};
 use crate::fleet::CommandError;
 use crate::protocol::socket::Topic;
-use quorate_resources::graph;
-use quorate_resources::picture::{self, Picture};
+use quorate_engine::graph;
+use quorate_engine::picture::{self, Picture};
 
 const EXAMPLES: &str = "\
 Examples:

@@ -201,7 +201,7 @@ mod tests {
                 [
                     tracing::enabled!(target: "quorate_cluster::runtime::leader", Level::DEBUG),
                     tracing::enabled!(target: "quorate_cluster::etcd_store", Level::DEBUG),
-                    tracing::enabled!(target: "quorate_resources::kind::file", Level::DEBUG),
+                    tracing::enabled!(target: "quorate_kinds::builtin::file", Level::DEBUG),
                     tracing::enabled!(target: "quorate::agent::event_loop::apply", Level::DEBUG),
                 ]
             })

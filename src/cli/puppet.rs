@@ -8,10 +8,10 @@ use crate::fleet::ask::plain;
 use crate::fleet::connection::block_on;
 use crate::fleet::findings::Findings;
 use quorate_base::diag::{Diagnostic, Severity, Sources, Span};
-use quorate_resources::graph::Program;
-use quorate_resources::graph::catalog::{self, Splice};
-use quorate_resources::kind::puppet::Worker;
-use quorate_resources::kind::puppet::catalog::{Installation, Problem, Setup};
+use quorate_engine::graph::Program;
+use quorate_engine::graph::catalog::{self, Splice};
+use quorate_kinds::builtin::puppet::Worker;
+use quorate_kinds::builtin::puppet::catalog::{Installation, Problem, Setup};
 
 #[derive(clap::Args)]
 #[group(skip)]

@@ -541,7 +541,7 @@ pub(super) fn host_name(given: Option<&str>) -> Result<HostName, String> {
     let own =
         nix::unistd::gethostname().map_err(|e| format!("cannot read this machine's name: {e}"))?;
     let own = own.to_string_lossy();
-    quorate_resources::kind::note_agent_has_machine_name();
+    quorate_kinds::builtin::hostname::note_agent_has_machine_name();
     HostName::parse(&own).map_err(|why| {
         format!("cannot use the machine's name `{own}`: {why}; pass another one with --hostname")
     })

@@ -7,7 +7,8 @@ use super::flags::{Flag, Shared as _};
 use super::outcome::{CommandResult, Completed};
 use crate::fleet::CommandError;
 use quorate_cluster::StartError;
-use quorate_cluster::runtime::state_folder::reset::{self, Keep};
+pub(super) use quorate_cluster::runtime::state_folder::reset;
+use quorate_cluster::runtime::state_folder::reset::Keep;
 
 const EXAMPLES: &str = "\
 Examples:

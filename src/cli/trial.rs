@@ -19,7 +19,7 @@ use crate::fleet::deploy::source;
 use crate::stderr::tell;
 use quorate_base::facts::Facts;
 use quorate_base::ident::HostName;
-use quorate_resources::kind;
+use quorate_kinds::builtin;
 use quorate_site::expand::Story;
 use quorate_template::matching::ThisHost;
 
@@ -225,7 +225,7 @@ impl<'a> Bundle<'a> {
         plan["hosts"] = json!(hosts.collect::<BTreeMap<_, _>>());
         plan["packages"] = self.packages.keys().cloned().collect();
         plan["package_places"] = json!(self.packages);
-        let untested = kind::all().iter().filter(|kind| !kind.conduct.runs_in_container);
+        let untested = builtin::all().iter().filter(|kind| !kind.conduct.runs_in_container);
         plan["untested_kinds"] = untested.map(|kind| kind.name()).collect();
         self.append_files(format!("{plan}\n").into()).map_err(CommandError::of("pack the site"))
     }

@@ -8,7 +8,7 @@ use crate::agent::own_service::{check, fallback};
 use crate::agent::temporary_state::STATE_DIR_VARIABLE;
 use quorate_base::diag;
 use quorate_base::ident::shown;
-use quorate_resources::kind::process::environment::AGENT_VARIABLE;
+use quorate_machine::process::environment::AGENT_VARIABLE;
 
 const PREFIX: &str = "QUORATE_";
 

@@ -10,8 +10,8 @@ use crate::colour::Palette;
 use quorate_base::diag::{self, Diagnostic, Sources};
 use quorate_base::ident::HostName;
 use quorate_base::spec::Value;
-use quorate_resources::graph::ResourceSpec;
-use quorate_resources::kind::file::template::Review;
+use quorate_engine::graph::ResourceSpec;
+use quorate_kinds::builtin::file::template::Review;
 
 /// How many hosts a report names for one finding.
 const NAMED_MAX: usize = 30;

@@ -30,8 +30,8 @@ use quorate_cluster::tls::Secret;
 use quorate_exchange::deploy::harm::Harms;
 use quorate_exchange::deploy::{Directory, SITE_FILE, marks_directory};
 use quorate_exchange::questions::{Decision, Difference, Query, WaitingUndo};
+use quorate_kinds::steps::UndoForecast;
 use quorate_protocol::verdict::{ProblemKind, Purpose};
-use quorate_resources::ledger::UndoForecast;
 
 /// How often to look for the socket of the starting agent.
 const LOOK: Duration = Duration::from_millis(20);

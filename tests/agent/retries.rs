@@ -5,9 +5,9 @@ use std::net::TcpListener;
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, UNIX_EPOCH};
 
-use quorate::engine::{Command, Engine, Event, Options, Timestamp};
 use quorate::kind::Outcome;
 use quorate::kind::default_retry::Pace;
+use quorate::scheduler::{Command, Engine, Event, Options, Timestamp};
 use support::{Agent, Site, State, StatusExt};
 
 /// A file whose directory is missing. With `poll`, no event reports the arrival of the directory.

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use quorate::engine::State;
+use quorate_engine::scheduler::State;
 use support::{Said, StatusExt, quorate};
 
 use crate::deploy::cluster::Cluster;

@@ -7,8 +7,8 @@ use std::path::Path;
 
 use dice::Dice;
 use quorate_base::store::Change;
-use quorate_resources::kind::{self, FieldType};
-use quorate_resources::ledger::digest;
+use quorate_kinds::kind::{self, FieldType};
+use quorate_kinds::ledger::digest;
 use support::age::Age;
 
 use crate::deploy::cluster::Cluster;

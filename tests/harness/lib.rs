@@ -2,6 +2,7 @@
 //! the agent, so the unit tests of its libraries can use it.
 
 mod wait;
+pub mod xattr;
 
 pub use self::wait::{
     DEADLINE, assert_before_lease_ends, assert_within, timed, wait_for, wait_with,

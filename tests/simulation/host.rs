@@ -13,7 +13,6 @@ use quorate::agent::exchange::{
 };
 use quorate::agent::graph_file::read::{FileChange, FileRefused, ParsedFile, change_to};
 use quorate::deploy::{self, Deploys, RunningDeploy};
-use quorate::engine::{Event, RunId};
 use quorate::exchange::acks::deployer_prefix;
 use quorate::exchange::convergence::RejectedDeploy;
 use quorate::exchange::publish::plan::WantedExport;
@@ -22,6 +21,7 @@ use quorate::exchange::site::hosts::SiteRecords;
 use quorate::exchange::site::policy;
 use quorate::exchange::working_set::saved::{self, Header};
 use quorate::matching::ThisHost;
+use quorate::scheduler::{Event, RunId};
 use quorate::store::follow::FollowEvent;
 use quorate::store::{Batch, StoreError, host_settings};
 use tokio::sync::watch;

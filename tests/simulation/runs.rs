@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use quorate::agent::desired::Run;
-use quorate::engine::{Command, Engine, Event, Options, RunId, Timestamp, VertexId};
-use quorate::graph::{Graph, Vertex};
+use quorate::graph::Graph;
 use quorate::ident::ResourceId;
 use quorate::kind::{Outcome, str_field};
+use quorate::scheduler::{Command, Engine, Event, Options, RunId, Timestamp, VertexId};
 use quorate::spec::{Fields, Retry};
+use quorate_kinds::kind::Vertex;
 
 use super::host::{Host, HostEvent, Timer};
 use super::sites::Edition;

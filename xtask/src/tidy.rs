@@ -5,6 +5,7 @@ mod documents;
 mod features;
 mod file_names;
 mod finding;
+mod layers;
 mod permissions;
 mod promises;
 mod pure;
@@ -127,9 +128,7 @@ fn check_texts(texts: &[Text], files: &[String], permissions: &Permissions) -> V
         if let Some(order) = source.module.first().and_then(|it| permissions.stages.get(it)) {
             found.extend(stages::check(&source, order));
         }
-        for (folder, modules) in &permissions.must_not_use {
-            found.extend(stages::check_forbidden(&source, folder, modules));
-        }
+        found.extend(permissions.layers.check(&source));
         if pure.has(&source.path) {
             found.extend(pure::check(&source));
         }

@@ -127,7 +127,7 @@ pub enum Query {
         diff: bool,
     },
     /// Say what the host would undo for a change, as a list of
-    /// [`quorate_resources::ledger::UndoForecast`]. Unlike a dry run, this executes no command of
+    /// [`quorate_kinds::steps::UndoForecast`]. Unlike a dry run, this executes no command of
     /// the site.
     ForecastUndos(PlannedChange),
     /// Check the files of the running graph, and return a list of [`Difference`] with their lines.

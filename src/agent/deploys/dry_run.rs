@@ -28,17 +28,18 @@ use quorate_base::facts::Facts;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Value};
 use quorate_base::task;
+use quorate_engine::graph::{Graph, ranks};
+use quorate_engine::scheduler::{RunId, VertexId, timeout_message};
+use quorate_engine::undo::{Conditions, Inputs, Plan, Supply, Undoer, history_after_deploy};
 use quorate_exchange::deploy::Directory;
 use quorate_exchange::desired::{Input, Overrides, Planner};
 use quorate_exchange::exchange::collector::KnownExports;
 use quorate_exchange::exchange::{Exports, Site};
 use quorate_exchange::questions::{Difference, WaitingUndo};
-use quorate_resources::engine::{RunId, VertexId, timeout_message};
-use quorate_resources::graph::{Graph, Vertex, ranks};
-use quorate_resources::kind::ledger::{Entry, Ledger, UNDO};
-use quorate_resources::kind::puppet::PUPPET;
-use quorate_resources::kind::{self, Context, Outcome, PathsInGraph, Previews, SentValues};
-use quorate_resources::undo::{Conditions, History, Inputs, Plan, Supply, Undoer};
+use quorate_kinds::kind::{self, Context, Outcome, PathsInGraph, Previews, SentValues, Vertex};
+use quorate_kinds::ledger::history::History;
+use quorate_kinds::ledger::{Entry, Ledger};
+use quorate_kinds::names::{PUPPET, UNDO};
 use quorate_site::expand::OUTPUT;
 use quorate_site::expand::mcl::{Answers, Mode};
 use quorate_template::matching::ThisHost;
@@ -70,7 +71,7 @@ pub(in crate::agent) struct DryRun {
     pub(in crate::agent) around: RunSurroundings,
     pub(in crate::agent) ledger: Arc<Ledger>,
     pub(in crate::agent) history: Arc<History>,
-    pub(in crate::agent) puppet: quorate_resources::kind::puppet::catalog::Installation,
+    pub(in crate::agent) puppet: quorate_kinds::builtin::puppet::catalog::Installation,
 }
 
 /// The directory with the files of a dry run. It is removed even if the asker gives up.
@@ -150,7 +151,7 @@ impl DryRun {
             findings.into_iter().find(Diagnostic::is_error).map(|it| it.message).unwrap_or_default()
         };
         let (mut outputs, mut graph) = (BTreeMap::new(), Arc::default());
-        let compiler = quorate_resources::graph::catalog::compiler();
+        let compiler = quorate_engine::graph::catalog::compiler();
         let mut uncompiled = Vec::new();
         let mut planner = Planner::default();
         for _ in 0..EXPANSIONS {
@@ -245,7 +246,7 @@ impl DryRun {
         let sha256 = directory.sha256().to_owned();
         let site = self.expand(&reader, Some(directory), OutputValues::Executed).await?;
         let ExpandedSite { source, graph, exports, outputs, .. } = &site;
-        let compiler = quorate_resources::graph::catalog::compiler();
+        let compiler = quorate_engine::graph::catalog::compiler();
         let is_due = |it: &Vertex| {
             let is_changed = self.running.vertices.get(&it.id).is_none_or(|old| **old != *it);
             let has_guard = match it.id.kind() {
@@ -339,7 +340,7 @@ impl DryRun {
     /// What the undos would do if the site with this digest were the next deploy.
     async fn undos(&self, site: &ExpandedSite, sha256: &str) -> Vec<Difference> {
         let last = self.ledger.basis();
-        let history = self.history.after_deploy(sha256, &self.running, last.as_ref());
+        let history = history_after_deploy(&self.history, sha256, &self.running, last.as_ref());
         let mut entries = self.plan_undos(site, sha256, history).revision.changed;
         entries.retain(Entry::is_waiting);
         let graph = site.graph.clone();

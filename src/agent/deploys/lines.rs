@@ -13,8 +13,10 @@ use nix::fcntl::OFlag;
 use crate::agent::copies::mark_of;
 use quorate_base::ident::{counted, shown_up_to};
 use quorate_base::secrets;
-use quorate_resources::graph::Graph;
-use quorate_resources::kind::{COPY_BYTES_MAX, Preview, lets_all_read, str_field};
+use quorate_engine::graph::Graph;
+use quorate_kinds::kind::{Preview, str_field};
+use quorate_kinds::shared::paths::mode::lets_all_read;
+use quorate_machine::replaced::COPY_BYTES_MAX;
 
 /// The limits for one line in characters, for one file in lines, and for one host in bytes.
 const LINE_MAX: usize = 300;

@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 use super::suspects::SuspectList;
 use quorate_base::ident::HostName;
 use quorate_exchange::deploy::{DeployRecord, Deploys, Next, RunningDeploy, consent};
+use quorate_kinds::ledger::Deploy;
+use quorate_kinds::ledger::history::History;
 use quorate_protocol::verdict::{WaitCause, WaitReason};
-use quorate_resources::kind::ledger::Deploy;
-use quorate_resources::undo::History;
 
 /// How many rollbacks a host remembers. The store normally keeps as many deploys.
 const UNDONE_MAX: usize = 50;

@@ -365,8 +365,7 @@ impl Storage {
             let name = entry.file_name();
             let used = |one: &Stored| name.to_str().is_some_and(|name| one.inputs.contains(name));
             // A catalog keeps running if newer code does not compile.
-            let environment =
-                || File::open(entry.path().join(quorate_resources::kind::puppet::PUPPET));
+            let environment = || File::open(entry.path().join(quorate_kinds::names::PUPPET));
             if !all().any(used) && !environment().is_ok_and(|files| files.try_lock().is_err()) {
                 remove(&entry.path())?;
             }

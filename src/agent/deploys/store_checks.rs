@@ -15,7 +15,7 @@ use super::suspects::{Question, RunNumber, SuspectList, Suspects};
 use super::trial::Contact;
 use quorate_base::task;
 use quorate_exchange::deploy::RunningDeploy;
-use quorate_resources::kind::ledger::Deploy;
+use quorate_kinds::ledger::Deploy;
 
 /// After a third of `--return-after` without an answer, the store counts as silent, and runs no
 /// longer wait for it. The lower limit allows for a busy host, and the upper one for an election.

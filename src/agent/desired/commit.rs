@@ -8,10 +8,11 @@ use super::prepare::{Amendment, Candidate, Change, GraphChange, Obstacle, Omissi
 use super::{Desired, Effect, Message, Newest, Run, Task};
 use crate::agent::graph_file::read::{FileRefused, ParsedFile};
 use crate::agent::puppet::exports_for;
+use quorate_engine::graph::catalog;
+use quorate_engine::scheduler::Engine;
 use quorate_exchange::desired::Plan;
-use quorate_resources::engine::Engine;
-use quorate_resources::graph::catalog;
-use quorate_resources::kind::puppet::{Exports, PUPPET};
+use quorate_kinds::builtin::puppet::Exports;
+use quorate_kinds::names::PUPPET;
 use quorate_site::expand::OUTPUT;
 use quorate_template::CollectRule;
 

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use super::StateFile;
 use quorate_base::ident::ResourceId;
+use quorate_engine::graph::{Graph, RulePlace};
 use quorate_exchange::exchange::publish::plan::WantedExport;
 use quorate_exchange::exchange::roster::interest::Interest;
-use quorate_resources::graph::{Graph, RulePlace};
-use quorate_resources::kind::puppet::{Exports, Worker};
+use quorate_kinds::builtin::puppet::{Exports, Worker};
 use quorate_site::expand::mcl::Queries;
 
 /// Each effect must be finished before the next one begins.

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{Effect, Inputs};
+use quorate_engine::graph::Collected;
 use quorate_exchange::desired::Planner;
 use quorate_exchange::exchange::collector::{
     FirstResults, SavedGuards, read_removals, write_removals,
 };
-use quorate_resources::graph::Collected;
 
 /// The lines of [`StateFile::Heard`].
 const FROM_OTHERS: &str = "others";

@@ -33,13 +33,14 @@ use super::graph_file::site::LoadedSite;
 use crate::protocol::status::StoreState;
 use quorate_base::facts::Facts;
 use quorate_base::ident::ResourceId;
+use quorate_engine::graph::Program;
+use quorate_engine::scheduler::Engine;
 use quorate_exchange::desired::Planner;
 use quorate_exchange::desired::own_exports::OwnExport;
 use quorate_exchange::exchange::Site;
 use quorate_exchange::exchange::collector::{KeptTemplates, Problems};
 use quorate_exchange::exchange::roster::interest::Interest;
-use quorate_resources::engine::{Engine, State};
-use quorate_resources::graph::Program;
+use quorate_protocol::status::State;
 use quorate_site::expand::mcl::Answers;
 
 /// The desired state of one host. Its times count from the start of the agent.

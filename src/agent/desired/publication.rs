@@ -12,13 +12,14 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use super::{Desired, Effect, Inputs, Message, Task};
 use crate::agent::exchange::PublishView;
 use quorate_base::ident::{HostName, ResourceId};
+use quorate_engine::scheduler::Engine;
 use quorate_exchange::desired::{self, own_exports::OwnExport};
 use quorate_exchange::exchange::Address;
 use quorate_exchange::exchange::publish::plan::WantedExport;
 use quorate_exchange::gate::backends::{self, Backends};
 use quorate_host::services::Offer;
-use quorate_resources::engine::{Engine, State};
-use quorate_resources::kind::WAITS;
+use quorate_kinds::kind::WAITS;
+use quorate_protocol::status::State;
 
 #[derive(Default)]
 pub(super) struct Publication {

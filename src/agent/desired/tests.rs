@@ -7,11 +7,11 @@ use crate::agent::graph_file::read::change_to;
 use crate::agent::graph_file::site::{LoadedSite, Secrets};
 use quorate_base::ident::HostName;
 use quorate_base::spec::{Fields, HostSelector, Value};
+use quorate_engine::scheduler;
 use quorate_exchange::deploy::{DeployedFiles, Directory, SourceFile};
 use quorate_exchange::exchange::publish::plan::WantedExport;
 use quorate_exchange::exchange::{Address, Content, DEFAULT_CHANNEL, Export, HostInfo};
-use quorate_resources::engine;
-use quorate_resources::undo::History;
+use quorate_kinds::ledger::history::History;
 use quorate_site::expand::{Roles, Source};
 use quorate_site::mcl::{Answer, Query};
 use quorate_template::matching::ThisHost;
@@ -99,7 +99,7 @@ fn effects(desired: &mut Desired) -> Vec<&'static str> {
 }
 
 fn effects_at(desired: &mut Desired, now: Duration) -> Vec<&'static str> {
-    let engine = Engine::new(engine::Options { converged_after: None });
+    let engine = Engine::new(scheduler::Options { converged_after: None });
     desired.time_came(now);
     let mut names = Vec::new();
     while let Some(effect) = desired.next_effect(now, &engine) {
@@ -128,7 +128,7 @@ fn nothing_is_published_before_the_first_deploy() {
 #[test]
 fn host_withdraws_nothing_until_it_knows_its_deploy() {
     let mut desired = undecided();
-    let engine = Engine::new(engine::Options { converged_after: None });
+    let engine = Engine::new(scheduler::Options { converged_after: None });
     for (is_fallback, expected) in [(true, vec![WantedExport::all_others()]), (false, Vec::new())] {
         let mut nothing = ParsedFile::empty();
         nothing.history = Arc::new(History { is_fallback, ..History::default() });

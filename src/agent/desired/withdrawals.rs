@@ -5,7 +5,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
 use super::Desired;
-use quorate_resources::undo::Deselections;
+use quorate_engine::undo::Deselections;
 
 /// The event loop asks after each event, so the result is kept until an input changes.
 #[derive(Default)]

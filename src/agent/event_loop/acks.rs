@@ -15,7 +15,7 @@ use quorate_base::ident::{ResourceId, shown};
 use quorate_exchange::exchange::acks::{Ack, Request, reached};
 use quorate_exchange::exchange::collector::CollectorStep;
 use quorate_exchange::exchange::convergence::{ConvergenceRecord, FAILED_MAX};
-use quorate_resources::engine::State;
+use quorate_protocol::status::State;
 
 /// Stands among the names of failed resources if the exports give no valid graph.
 const GRAPH: &str = "the graph";

@@ -13,7 +13,7 @@ use crate::agent::graph_file::read::FileChange;
 use crate::agent::graph_file::{AfterRead, Loaded, log_failed_reload, warn_each};
 use crate::agent::state_files;
 use crate::protocol::EXIT_FAILED;
-use quorate_resources::engine::Event;
+use quorate_engine::scheduler::Event;
 
 impl Agent {
     pub(super) async fn take_deploy(&mut self, prepared: Prepared) {

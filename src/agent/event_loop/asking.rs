@@ -7,13 +7,14 @@ use std::sync::Arc;
 use super::Agent;
 use crate::agent::undo::HostSite;
 use quorate_base::ident::ResourceId;
+use quorate_engine::undo::{self, Inputs, Undoer};
 use quorate_exchange::deploy::harm::Harms;
-use quorate_resources::gate::Risk;
-use quorate_resources::graph::{Origin, Vertex};
-use quorate_resources::kind::file::copied_mode::find_widenings;
-use quorate_resources::kind::{Harm, Outcome, PathsInGraph, Stake, validate};
-use quorate_resources::ledger::{self, Entries, Entry, Fate, Hold, Reason, UndoForecast};
-use quorate_resources::undo::{self, Inputs, Undoer};
+use quorate_kinds::builtin::file::copied_mode::find_widenings;
+use quorate_kinds::kind::{self, Harm, Origin, Outcome, PathsInGraph, Stake, Vertex};
+use quorate_kinds::ledger::{Entries, Entry, Fate, Hold, Reason};
+use quorate_kinds::risk::Risk;
+use quorate_kinds::shared::validate;
+use quorate_kinds::steps::UndoForecast;
 
 /// Marks the undos as too many, if a host would not run them unasked.
 pub(super) fn note_many_undos(forecasts: &mut [UndoForecast]) {
@@ -32,7 +33,7 @@ fn explicit_risk(Vertex { id, fields, .. }: &Vertex) -> Option<Risk> {
     match harm.stake {
         Some(Stake::Service) if removes => Some(Risk::DeclaredStop),
         Some(Stake::Package) if removes => Some(Risk::DeclaredRemoval),
-        _ => ledger::deletes_files(id, fields).then_some(Risk::Deletes),
+        _ => kind::deletes_files(id, fields).then_some(Risk::Deletes),
     }
 }
 
@@ -103,7 +104,7 @@ impl Agent {
     fn returns_by_edits(&self) -> Vec<UndoForecast> {
         let mut forecasts = Vec::new();
         for Vertex { id, fields, .. } in self.base_graph().vertices.values().map(Arc::as_ref) {
-            if let Some(undo) = ledger::of(id.kind())
+            if let Some(undo) = kind::find_undo(id.kind())
                 && let Some(what) = undo.returning_by_edit(fields, &self.executor.safeguards.ledger)
             {
                 let resource = id.to_string();
@@ -118,7 +119,7 @@ impl Agent {
     }
 
     fn widenings(&self) -> BTreeMap<String, Vec<String>> {
-        find_widenings(self.base_graph(), &self.executor.safeguards.ledger, &self.state_dir)
+        find_widenings(&**self.base_graph(), &self.executor.safeguards.ledger, &self.state_dir)
     }
 
     /// Tells the copies which wider modes are confirmed. Returns those that have waited for that.
@@ -180,8 +181,8 @@ impl Agent {
         };
         let protected = safeguards.ledger.with(has_once);
         let overwrites = |Vertex { id, fields, .. }: &Vertex| {
-            let undo = ledger::of(id.kind())
-                .filter(|_| !protected.is_empty() && ledger::overwrites(fields));
+            let undo = kind::find_undo(id.kind())
+                .filter(|_| !protected.is_empty() && kind::overwrites(fields));
             undo.is_some_and(|undo| {
                 undo.claims(id, fields).iter().any(|claim| protected.contains(claim))
             })

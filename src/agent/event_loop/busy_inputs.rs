@@ -7,8 +7,8 @@ use tokio::time::Instant;
 use super::Agent;
 use quorate_base::events::Cause;
 use quorate_base::ident::ResourceId;
-use quorate_resources::engine::brake::Series;
-use quorate_resources::engine::{Engine, Timestamp};
+use quorate_engine::scheduler::brake::Series;
+use quorate_engine::scheduler::{Engine, Timestamp};
 
 /// An input that makes a new graph.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

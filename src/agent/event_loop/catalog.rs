@@ -6,10 +6,11 @@ use crate::agent::graph_file::read::ParsedFile;
 use crate::agent::settings::Input;
 use crate::protocol::EXIT_FAILED;
 use quorate_base::events::Cause;
-use quorate_resources::engine::Event;
-use quorate_resources::graph::{Vertex, catalog};
-use quorate_resources::kind::Outcome;
-use quorate_resources::kind::puppet::{PUPPET, Recheck};
+use quorate_engine::graph::catalog;
+use quorate_engine::scheduler::Event;
+use quorate_kinds::builtin::puppet::Recheck;
+use quorate_kinds::kind::{Outcome, Vertex};
+use quorate_kinds::names::PUPPET;
 
 impl Agent {
     pub(super) async fn compile_catalog_again(&mut self) {

@@ -16,8 +16,8 @@ use quorate_base::events::Action;
 use quorate_base::ident::counted;
 use quorate_base::store::read_only::ReadOnlyStore;
 use quorate_exchange::exchange::convergence::Pause;
-use quorate_resources::engine::State;
-use quorate_resources::graph::Vertex;
+use quorate_kinds::kind::Vertex;
+use quorate_protocol::status::State;
 
 impl Agent {
     /// Ignores errors of the replies, because the asker may have gone.

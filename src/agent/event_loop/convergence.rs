@@ -11,18 +11,19 @@ use crate::agent::collected_files;
 use crate::protocol::{EXIT_DONE, EXIT_PARTIAL};
 use quorate_base::ident::{counted, shown, shown_up_to};
 use quorate_base::secrets;
+use quorate_engine::scheduler::{Event, VertexView};
 use quorate_exchange::deploy::health::DeployMemory;
 use quorate_exchange::exchange::convergence::{
     ConvergenceRecord, DeployStatus, FAILED_MAX, NAMES_MAX, Problem, WHY_MAX,
 };
 use quorate_exchange::questions::Willingness;
 use quorate_exchange::turns::TurnReport;
+use quorate_kinds::kind::Origin;
 use quorate_protocol::snapshot::FileReport;
+use quorate_protocol::status::State;
 use quorate_protocol::verdict::{
     HostProblem, HostVerdict, ProblemKind, Purpose, WaitCause, WaitReason,
 };
-use quorate_resources::engine::{Event, State, VertexView};
-use quorate_resources::graph::Origin;
 
 /// A host reports what it waits for after this delay. Finding the reasons takes a look at all
 /// resources, which would be too slow after every event.

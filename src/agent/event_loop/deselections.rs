@@ -1,7 +1,7 @@
 //! Gathers the exports that a person has taken away from this host, for its guards and its undos.
 
 use super::Agent;
-use quorate_resources::undo::Deselections;
+use quorate_engine::undo::Deselections;
 
 impl Agent {
     /// Passes on what the deploys have withdrawn.

@@ -11,8 +11,8 @@ use crate::agent::executor::runs::RunEnd;
 use quorate_base::ident::ResourceId;
 use quorate_base::secrets;
 use quorate_base::spec::Value;
-use quorate_resources::kind::value::VALUE;
-use quorate_resources::kind::{Outcome, private};
+use quorate_kinds::builtin::value::VALUE;
+use quorate_kinds::kind::{Outcome, private};
 use quorate_site::expand::OUTPUT;
 
 /// An output of this length may be a password, unless it looks like a path or an address.

@@ -65,8 +65,8 @@ use quorate_base::store::follow::FollowEvent;
 use quorate_base::task;
 use quorate_cluster::ClusterStatus;
 use quorate_cluster::runtime::AgentOrder;
+use quorate_engine::scheduler::Event;
 use quorate_host::services::LockEvent;
-use quorate_resources::engine::Event;
 
 /// How many events the loop handles before it yields. The loop must yield because its thread may
 /// also have to run resources.
@@ -317,7 +317,7 @@ impl Agent {
             LoopEvent::Signal(SignalMeaning::End(signal)) => {
                 if systemd::is_service() {
                     systemd::ask_for_time();
-                    task::spawn(quorate_resources::kind::end_waits_for_the_agent());
+                    task::spawn(quorate_machine::systemd::end_waits_for_the_agent());
                     self.shutdown.limit_wait(Instant::now() + systemd::LONGEST_WAIT);
                 }
                 let event = self.shutdown.signal(signal);

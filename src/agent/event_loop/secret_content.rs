@@ -8,8 +8,8 @@ use crate::agent::executor::runs::RunEnd;
 use crate::agent::secret_files::{may_hold_secret, sealing_hosts};
 use quorate_base::ident::ResourceId;
 use quorate_base::secrets;
-use quorate_resources::graph::Origin;
-use quorate_resources::kind::{Outcome, Replaced, private};
+use quorate_kinds::kind::{Origin, Outcome, private};
+use quorate_machine::replaced::Replaced;
 
 fn is_edit(id: &ResourceId) -> bool {
     matches!(id.kind(), "line" | "setting")
@@ -29,9 +29,9 @@ impl Agent {
         for run in ended {
             let has_written = matches!(run.result, Ok(Outcome::Changed(_)));
             // A later `file` must keep no copy of what Puppet has written.
-            if run.vertex.resource.kind() == quorate_resources::kind::puppet::PUPPET
+            if run.vertex.resource.kind() == quorate_kinds::names::PUPPET
                 && let Some(vertex) = self.executor.running.graph.vertices.get(&run.vertex.resource)
-                && vertex.fields.contains_key(quorate_resources::kind::puppet::SENSITIVE)
+                && vertex.fields.contains_key(quorate_kinds::builtin::puppet::SENSITIVE)
                 && let Some(path) = run.resource.hints().path.or(run.resource.second_path())
             {
                 set_mark(&self.state_dir, &path, true);
@@ -50,10 +50,8 @@ impl Agent {
                 }
                 continue;
             }
-            let is_file = matches!(
-                run.vertex.resource.kind(),
-                "file" | quorate_resources::kind::puppet::PUPPET
-            );
+            let is_file =
+                matches!(run.vertex.resource.kind(), "file" | quorate_kinds::names::PUPPET);
             if (!has_written && run.replaced.is_empty()) || !is_file {
                 continue;
             }

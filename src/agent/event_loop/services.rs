@@ -14,12 +14,12 @@ use crate::agent::list_watch::ListWatch;
 use quorate_base::events::{Action, Cause, Event, Kind, journal};
 use quorate_base::ident::HostName;
 use quorate_base::state_file::{self, Survives};
+use quorate_engine::graph::Graph;
+use quorate_engine::scheduler::Engine;
 use quorate_exchange::gate::backends;
 use quorate_exchange::questions::{DrainQuery, DrainState};
 use quorate_host::services::{DrainReport, HostServices, ServiceEffect, Subject};
-use quorate_resources::engine::Engine;
-use quorate_resources::graph::Graph;
-use quorate_resources::kind::Refreshes;
+use quorate_kinds::kind::Refreshes;
 
 /// The records of the services. Exists only while the host has any.
 const FILE: &str = "services.json";

@@ -6,7 +6,8 @@ use super::Agent;
 use crate::agent::shutdown::hook::HookSettings;
 use quorate_base::ident::ResourceId;
 use quorate_exchange::questions::ServiceGap;
-use quorate_resources::kind::{probe_timeout, system_unit};
+use quorate_kinds::builtin::probe::probe_timeout;
+use quorate_kinds::builtin::svc::system_unit;
 
 impl Agent {
     pub(super) fn service_gaps(&self, recheck: bool) -> Vec<ServiceGap> {

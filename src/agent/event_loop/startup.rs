@@ -11,8 +11,7 @@ use tokio::sync::{mpsc, watch};
 use super::Agent;
 use super::convergence::Convergence;
 use super::services::Draining;
-use crate::agent::deploys::DeployFollower;
-use crate::agent::deploys::storage;
+use crate::agent::deploys::{DeployFollower, storage};
 use crate::agent::desired::{Desired, Inputs, Options};
 use crate::agent::drain::Drain;
 use crate::agent::exchange::convergence::Reports;
@@ -53,8 +52,8 @@ use quorate_cluster::leader::writes::NameClaim;
 use quorate_cluster::runtime::{StopMode, state_folder};
 use quorate_cluster::{ClusterStatus, Role, runtime as cluster};
 use quorate_exchange::exchange::Site;
-use quorate_resources::kind::ledger::Ledger;
-use quorate_resources::kind::process::environment;
+use quorate_kinds::ledger::Ledger;
+use quorate_machine::process::environment;
 use quorate_template::matching::ThisHost;
 
 /// How an agent ends.
@@ -282,9 +281,9 @@ fn ledger(settings: &Settings, state_dir: &Path) -> Result<Ledger, Refusal> {
     if settings.noop {
         return Ok(Ledger::look(state_dir));
     }
-    quorate_resources::kind::remove_leftovers_from_now_on();
+    quorate_machine::directory::remove_leftovers_from_now_on();
     // This comes first, because its notes are named like the temporary files that they point to.
-    quorate_resources::kind::validate::recover(state_dir);
+    quorate_kinds::shared::validate::recover(state_dir);
     quorate_base::state_file::remove_leftovers(state_dir);
     Ledger::read(state_dir).map_err(|why| {
         let folder = state_dir.display();

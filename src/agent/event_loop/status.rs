@@ -24,16 +24,14 @@ use crate::protocol::status::{
 use quorate_base::events::word;
 use quorate_base::ident::ResourceId;
 use quorate_base::metrics::{self, Cluster, Reading};
-use quorate_base::secrets;
-use quorate_base::task;
+use quorate_base::{secrets, task};
 use quorate_cluster::{ClusterStatus, Role};
+use quorate_engine::picture;
+use quorate_engine::scheduler::{Timestamp, VertexView};
 use quorate_exchange::exchange::collector::{self, RuleDelay, trace};
 use quorate_exchange::exchange::requests::document;
+use quorate_kinds::kind::{Origin, Outcome};
 use quorate_protocol::verdict::{Purpose, WaitCause, WaitReason};
-use quorate_resources::engine::{Timestamp, VertexView};
-use quorate_resources::graph::Origin;
-use quorate_resources::kind::Outcome;
-use quorate_resources::picture;
 
 /// The time limit for reading all exports. After a timeout, the answer contains only the exports
 /// that this host already knows.
@@ -256,7 +254,7 @@ impl Agent {
         };
         ResourceStatus {
             id: id.to_string(),
-            border: id.kind() == quorate_resources::kind::puppet::PUPPET
+            border: id.kind() == quorate_kinds::names::PUPPET
                 && self
                     .executor
                     .running
@@ -328,7 +326,7 @@ impl Agent {
             refused: self.desired.error().is_some(),
             converged: self.has_settled(),
             paused: self.pause.ends.is_some(),
-            drift: self.executor.engine.count(quorate_resources::engine::State::WouldChange),
+            drift: self.executor.engine.count(quorate_protocol::status::State::WouldChange),
             exports: self.exchange.tasks.published.borrow().exports,
             collected: self.desired.planner().collected().len(),
             held_rules: self.desired.report().problems.held_rules,

@@ -8,12 +8,13 @@ use crate::agent::list_watch::ListWatch;
 use crate::agent::online_hosts::OnlineHosts;
 use crate::agent::undo::Undos;
 use quorate_base::ident::{HostName, ResourceId};
+use quorate_engine::scheduler::Engine;
 use quorate_exchange::deploy::consent::departure;
 use quorate_exchange::exchange::Address;
 use quorate_exchange::gate::lists::SharedList;
 use quorate_host::services::{CheckHealth, HostSurroundings};
-use quorate_resources::engine::Engine;
-use quorate_resources::kind::health::{Health, HealthBoard};
+use quorate_kinds::kind::health::Health;
+use quorate_kinds::kind::health::HealthBoard;
 
 /// The parts of the agent that the services read.
 pub(super) struct AgentSurroundings<'a> {

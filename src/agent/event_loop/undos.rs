@@ -10,15 +10,19 @@ use crate::agent::undo::{HostSite, Preview, Waiting, originals, owners, record};
 use crate::protocol::EXIT_FAILED;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::UndoPolicy;
+use quorate_engine::graph::Graph;
+use quorate_engine::scheduler;
+use quorate_engine::undo::{
+    Arrangement, Certainty, Conditions, Effect, Event, Inputs, Owners, RunResults, Supply,
+};
 use quorate_exchange::deploy::harm::Harms;
 use quorate_exchange::questions::Decision;
-use quorate_resources::engine::{self, State};
-use quorate_resources::gate::Risk;
-use quorate_resources::graph::Graph;
-use quorate_resources::kind::ledger::{self, Entries, Entry, UNDO};
-use quorate_resources::undo::{
-    Arrangement, Certainty, Conditions, Effect, Event, History, Inputs, Owners, RunResults, Supply,
-};
+use quorate_kinds::kind;
+use quorate_kinds::ledger::history::History;
+use quorate_kinds::ledger::{Entries, Entry};
+use quorate_kinds::names::UNDO;
+use quorate_kinds::risk::Risk;
+use quorate_protocol::status::State;
 
 impl Agent {
     /// The running graph without its undos.
@@ -224,7 +228,7 @@ impl Agent {
         for view in self.executor.engine.vertices().filter(|it| ids.contains(&it.id.resource)) {
             let runs_from_before = view.state == State::Running && view.id.generation < newest;
             if runs_from_before || view.error.is_some() || view.outcome.is_some() {
-                events.push(engine::Event::Touched(view.id.clone()));
+                events.push(scheduler::Event::Touched(view.id.clone()));
             }
         }
         for event in events {
@@ -236,7 +240,7 @@ impl Agent {
     /// resources differ. A plan takes a look at the whole ledger.
     pub(super) fn spares_undos(&self, new: &Graph, changed: &[ResourceId]) -> bool {
         let claims = |graph: &Graph, id: &ResourceId| {
-            Some(ledger::of(id.kind())?.claims(id, &graph.vertices.get(id)?.fields))
+            Some(kind::find_undo(id.kind())?.claims(id, &graph.vertices.get(id)?.fields))
         };
         !self.undos.undoer.has_work()
             && changed.iter().all(|id| claims(self.base_graph(), id) == claims(new, id))

@@ -14,11 +14,11 @@ use quorate_base::events::Cause;
 use quorate_base::ident::ResourceId;
 use quorate_base::secrets;
 use quorate_base::spec::UndoWhen;
+use quorate_kinds::kind::{self, str_field};
 use quorate_protocol::text::listed_up_to;
 use quorate_protocol::verdict::{
     HostFacts, HostProblem, HostVerdict, ProblemKind, WaitCause, WaitReason, assess,
 };
-use quorate_resources::kind::{ledger, str_field};
 
 /// How many resources one reason names.
 const NAMED_MAX: usize = 5;
@@ -220,7 +220,7 @@ impl Agent {
                 continue;
             }
 
-            let leaves_something = ledger::of(id.kind()).is_some()
+            let leaves_something = kind::find_undo(id.kind()).is_some()
                 && !vertex.meta.noop
                 && str_field(&vertex.fields, "state") != Some("absent");
             let is_undone = owners.policy.when(id) != UndoWhen::Never

@@ -7,9 +7,9 @@ use tokio::sync::watch;
 
 use super::convergence::Reports;
 use super::{ExchangeTasks, ExportsView};
+use quorate_engine::graph::Program;
 use quorate_exchange::exchange::Site;
 use quorate_exchange::exchange::convergence::ConvergenceRecord;
-use quorate_resources::graph::Program;
 
 pub(in crate::agent) struct Exchange {
     pub(in crate::agent) tasks: ExchangeTasks,

@@ -16,18 +16,17 @@ use quorate_base::ident::HostName;
 use quorate_base::spec::HostSelector;
 use quorate_base::state_file::{self, Survives, write_from_task};
 use quorate_base::store::follow::{FollowEvent, follow};
-use quorate_base::store::host_settings;
 use quorate_base::store::read_only::ReadOnlyStore;
 use quorate_base::store::retry::Backoff;
-use quorate_base::store::{Change, Entry, Store};
+use quorate_base::store::{Change, Entry, Store, host_settings};
 use quorate_base::task;
 use quorate_cluster::etcd::users::{self, AuthRecord};
 use quorate_cluster::records::keys::{self, PerHost};
 use quorate_cluster::runtime::Operator;
+use quorate_engine::graph::{Program, ResourceSpec};
 use quorate_exchange::exchange::Site;
 use quorate_exchange::exchange::site::hosts::SiteRecords;
 use quorate_exchange::exchange::site::policy;
-use quorate_resources::graph::{Program, ResourceSpec};
 use quorate_template::CollectRule;
 
 /// The file in the state directory that caches host labels, decommissioned hosts and the policy.

@@ -4,8 +4,8 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::runs::{RunEnd, run_blocking};
-use quorate_resources::kind::staged::{self, BATCH};
-use quorate_resources::kind::{Context, Staged};
+use quorate_kinds::kind::Context;
+use quorate_machine::staged::{self, BATCH, Staged};
 
 /// A run that has written its temporary file.
 pub(super) struct StagedRun {

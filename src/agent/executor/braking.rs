@@ -9,11 +9,12 @@ use super::Executor;
 use super::runs::RunEnd;
 use quorate_base::events::Cause;
 use quorate_base::ident::ResourceId;
+use quorate_engine::graph::catalog;
+use quorate_engine::scheduler::brake::{Alarm, End, Nature, Reach, Start};
+use quorate_engine::scheduler::{Event, Timestamp, VertexId};
+use quorate_kinds::kind::{self, Outcome, Power, Resource};
+use quorate_machine::obstacle;
 use quorate_protocol::verdict::loop_reason;
-use quorate_resources::engine::brake::{Alarm, End, Nature, Reach, Start};
-use quorate_resources::engine::{Event, Timestamp, VertexId};
-use quorate_resources::graph::catalog;
-use quorate_resources::kind::{self, Outcome, Power, Resource};
 
 /// Changes with each write to a path.
 fn digest(path: &Path) -> u64 {
@@ -103,7 +104,7 @@ impl Executor {
     fn rival(&mut self, ended: &RunEnd) -> Option<&'static str> {
         let vertex = self.engine.vertex(&ended.vertex).filter(|it| it.receives.is_empty())?;
         if ended.replaced.iter().any(|file| !file.is_outdated) {
-            return Some(kind::OTHER_WRITER);
+            return Some(obstacle::OTHER_WRITER);
         }
         let cause = kind::find(vertex.id.kind())?.flapping_cause(&vertex.fields);
         cause.filter(|_| !ended.resource.acts_each_time() && !ended.resource.is_border())

@@ -6,9 +6,10 @@ use super::Executor;
 use super::outcome::describe;
 use quorate_base::events::{Action, Cause, Event, Kind, journal};
 use quorate_base::ident::ResourceId;
-use quorate_resources::engine::{Past, VertexId};
-use quorate_resources::kind::ledger::UNDO;
-use quorate_resources::kind::{Outcome, Replaced, VALIDATE};
+use quorate_engine::scheduler::{Past, VertexId};
+use quorate_kinds::kind::{Outcome, VALIDATE};
+use quorate_kinds::names::UNDO;
+use quorate_machine::replaced::Replaced;
 
 /// How many changes of the cause are remembered. A resource that first runs even later gets the
 /// oldest of them.

@@ -14,7 +14,7 @@ use super::Executor;
 use crate::agent::settings::Settings;
 use quorate_base::disk::FileSystems;
 use quorate_base::task::{self, BlockingTask};
-use quorate_resources::kind::{Hints, Outcome};
+use quorate_kinds::kind::{Hints, Outcome};
 
 /// The result of a sync. The error is a full sentence.
 pub(crate) type Synced = Result<(), String>;

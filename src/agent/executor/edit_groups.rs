@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 
 use super::runs::{AsyncRun, RunEnd};
 use quorate_base::task;
-use quorate_resources::kind::EditGroup;
+use quorate_kinds::kind::EditGroup;
 
 /// The name of the file, and the directory to which a collect rule confines it.
 pub(super) type EditedFile = (String, Option<Arc<Path>>);

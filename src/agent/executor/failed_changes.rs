@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorate_resources::engine::VertexId;
-use quorate_resources::kind::Resource;
+use quorate_engine::scheduler::VertexId;
+use quorate_kinds::kind::Resource;
 
 /// The resources with a digest that are running, or whose last run failed.
 #[derive(Default)]
@@ -72,7 +72,7 @@ mod tests {
 
     use super::*;
     use quorate_base::ident::ResourceId;
-    use quorate_resources::kind::{Context, Outcome, Watch};
+    use quorate_kinds::kind::{Context, Outcome, Watch};
 
     #[derive(Debug, Default)]
     struct Observed(AtomicU64);

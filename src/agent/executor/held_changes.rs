@@ -9,8 +9,8 @@ use super::runs::RunEnd;
 use quorate_base::events::{Action, Event, Kind, journal};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
-use quorate_resources::graph::EdgeOrigin;
-use quorate_resources::ledger::Hold;
+use quorate_engine::graph::EdgeOrigin;
+use quorate_kinds::ledger::Hold;
 
 impl Executor {
     /// Returns whether the run is tried again later, so that it has not ended for the engine.

@@ -5,8 +5,8 @@
 use super::Executor;
 use super::runs::RunEnd;
 use quorate_base::ident::ResourceId;
+use quorate_engine::scheduler::Event;
 use quorate_host::services::{EndedRun, RunFate};
-use quorate_resources::engine::Event;
 
 impl Executor {
     pub(super) fn judge_run(&mut self, ended: &mut RunEnd) -> RunFate {

@@ -2,8 +2,9 @@
 
 use crate::agent::test_run::context;
 use quorate_base::ident::ResourceId;
-use quorate_resources::graph::{Graph, compile};
-use quorate_resources::kind::{Context, Outcome};
+use quorate_engine::graph::Graph;
+use quorate_engine::graph::compile;
+use quorate_kinds::kind::{Context, Outcome};
 
 /// Runs the `msg`, `password` and `exec` resources of the graph. Returns whether each resource
 /// still had state from an earlier run.

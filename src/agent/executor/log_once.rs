@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use quorate_base::ident::ResourceId;
-use quorate_resources::engine::VertexId;
-use quorate_resources::kind::Outcome;
+use quorate_engine::scheduler::VertexId;
+use quorate_kinds::kind::Outcome;
 
 /// The last result of each resource. A result is kept only if the run failed or skipped a needed
 /// change (as with `--noop`). The `u64` is the resource's generation, a number that changes when

@@ -57,15 +57,15 @@ use quorate_base::metrics::Counters;
 use quorate_base::spec::Fields;
 use quorate_base::store::follow::FollowEvent;
 use quorate_base::store::{Change, Store};
+use quorate_engine::graph::{Graph, catalog};
+use quorate_engine::scheduler::brake::{Brake, Start};
+use quorate_engine::scheduler::{Command, Engine, Event, Options, VertexId};
 use quorate_exchange::exchange::{Address, Export};
 use quorate_host::services::{HostServices, RunTerms};
-use quorate_resources::engine::brake::{Brake, Start};
-use quorate_resources::engine::{Command, Engine, Event, Options, VertexId};
-use quorate_resources::graph::{Graph, Vertex, catalog};
-use quorate_resources::kind::ledger::Ledger;
-use quorate_resources::kind::{
-    Context, InGraph, KernelFile, Notes, OpenDirectories, PathsInGraph, SentValues, Watch,
-};
+use quorate_kinds::kind::{Context, InGraph, Notes, PathsInGraph, SentValues, Vertex, Watch};
+use quorate_kinds::ledger::Ledger;
+use quorate_machine::directory::OpenDirectories;
+use quorate_machine::kernel_file::KernelFile;
 
 /// How many file events are handled in one batch, and how many watches are added in one batch.
 /// Batches keep the cost per path small. After each batch of events, the agent's loop checks its
@@ -741,7 +741,7 @@ impl Executor {
     async fn rearm(
         &mut self,
         vertex: &VertexId,
-        resource: &dyn quorate_resources::kind::Resource,
+        resource: &dyn quorate_kinds::kind::Resource,
     ) -> Option<Event> {
         let lost = self.watches.error_of(vertex).is_some();
         self.watches.remove(vertex).await;

@@ -12,14 +12,16 @@ use quorate_base::events::{self, Action, Kind, journal};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 use quorate_base::{secrets, task};
+use quorate_engine::graph::Graph;
+use quorate_engine::scheduler::{Event, Timestamp, VertexView};
 use quorate_host::services::HostServices;
-use quorate_protocol::verdict::{HostProblem, ProblemKind};
-use quorate_resources::engine::{Event, State, Timestamp, VertexView};
-use quorate_resources::graph::Graph;
-use quorate_resources::kind::health::{
-    Alarm, Health, HealthBoard, MONITORED_KINDS, Monitor, MonitorLink, Verdict,
+use quorate_kinds::kind::health::Health;
+use quorate_kinds::kind::health::{
+    Alarm, HealthBoard, MONITORED_KINDS, Monitor, MonitorLink, Verdict,
 };
-use quorate_resources::kind::{self, GraphView as _, Resource, str_field};
+use quorate_kinds::kind::{self, GraphView as _, Resource, str_field};
+use quorate_protocol::status::State;
+use quorate_protocol::verdict::{HostProblem, ProblemKind};
 
 /// A resource is flapping if it has become unhealthy this often within [`FLAPPING_WINDOW`].
 const FLAPPING_FAILURES: usize = 3;

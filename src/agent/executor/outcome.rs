@@ -8,10 +8,12 @@ use super::log_once::ResultChange;
 use super::runs::RunEnd;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
+use quorate_engine::scheduler::{self, Event, VertexId};
 use quorate_host::services::RunFate;
-use quorate_resources::engine::{self, Event, State, VertexId};
-use quorate_resources::kind::ledger::UNDO;
-use quorate_resources::kind::{self, Hints, Outcome, Power, Replaced, Withheld};
+use quorate_kinds::kind::{self, Hints, Outcome, Power, Withheld};
+use quorate_kinds::names::UNDO;
+use quorate_machine::replaced::Replaced;
+use quorate_protocol::status::State;
 
 /// Describes an outcome for the user. Returns `None` if nothing had to be changed.
 pub(in crate::agent) fn describe(outcome: &Outcome) -> Option<String> {
@@ -84,7 +86,7 @@ impl Executor {
         self.note_change(&ended);
         let is_prerequisite = self.note_prerequisites(&mut ended);
         if let Some(limit) = self.runs.late.remove(&ended.run) {
-            ended.result = Err(engine::timeout_message(limit));
+            ended.result = Err(scheduler::timeout_message(limit));
         }
         let id = &ended.vertex.resource;
         let result = match &ended.result {

@@ -13,9 +13,9 @@ use quorate_base::disk::CHANGES;
 use quorate_base::events::{Action, Event, Kind, journal};
 use quorate_base::ident::ResourceId;
 use quorate_base::task;
-use quorate_resources::engine::Engine;
-use quorate_resources::graph::Graph;
-use quorate_resources::kind::{GraphView, Notes, Outcome, Refreshes};
+use quorate_engine::graph::Graph;
+use quorate_engine::scheduler::Engine;
+use quorate_kinds::kind::{GraphView, Notes, Outcome, Refreshes};
 
 /// Gives the engine the refreshes that the last agent owed, and reports those that it had begun.
 pub(super) fn inherit(engine: &mut Engine, notes: &Notes, state_dir: &Path) {

@@ -12,9 +12,11 @@ use self::packages::PackageWaits;
 use super::Executor;
 use super::run_queue::QueuedRun;
 use super::runs::RunEnd;
-use quorate_resources::engine::{Event, RunId, VertexId};
-use quorate_resources::graph::Vertex;
-use quorate_resources::kind::{AwaitedMounts, KernelFile, MOUNTINFO, Outcome, Resource};
+use quorate_engine::scheduler::{Event, RunId, VertexId};
+use quorate_kinds::builtin::mount::awaited::AwaitedMounts;
+use quorate_kinds::builtin::mount::table::MOUNTINFO;
+use quorate_kinds::kind::{Outcome, Resource, Vertex};
+use quorate_machine::kernel_file::KernelFile;
 
 const PACKAGE: &str = "pkg";
 const MOUNT: &str = "mount";

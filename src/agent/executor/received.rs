@@ -7,10 +7,10 @@ use quorate_base::diag::without_details;
 use quorate_base::ident::{ResourceId, listed};
 use quorate_base::secrets;
 use quorate_base::spec::{Fields, Receive, Value};
-use quorate_resources::engine::VertexId;
-use quorate_resources::graph::Vertex;
-use quorate_resources::kind::value::{SECRET, VALUE, mark_secret};
-use quorate_resources::kind::{self, FieldError, Kind, Resource, Withheld, private};
+use quorate_engine::scheduler::VertexId;
+use quorate_kinds::builtin::value::{VALUE, mark_secret};
+use quorate_kinds::kind::{self, FieldError, Kind, Resource, Vertex, Withheld, private};
+use quorate_kinds::names::SECRET;
 
 /// A resource whose fields were filled in through `recv`.
 struct Built {
@@ -218,7 +218,7 @@ fn texts(received: &Fields) -> impl Iterator<Item = &str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_resources::graph::Origin;
+    use quorate_kinds::kind::Origin;
 
     fn vertex(interval: i64) -> (VertexId, Vertex) {
         let id = ResourceId::new("timer", "t");

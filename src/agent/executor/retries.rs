@@ -7,8 +7,10 @@ use std::collections::BTreeMap;
 
 use super::Executor;
 use quorate_base::ident::ResourceId;
-use quorate_resources::engine::{Event, State, VertexId};
-use quorate_resources::kind::default_retry::{Attempt, FailureCause, Pace};
+use quorate_engine::scheduler::{Event, VertexId};
+use quorate_kinds::kind::Pace;
+use quorate_kinds::kind::default_retry::{Attempt, FailureCause};
+use quorate_protocol::status::State;
 
 /// The resources whose last run has failed.
 #[derive(Default)]

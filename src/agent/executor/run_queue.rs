@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use super::Executor;
 use quorate_base::spec::Fields;
-use quorate_resources::engine::{self, Event, RunId, VertexId};
-use quorate_resources::kind::Outcome;
+use quorate_engine::scheduler::{self, Event, RunId, VertexId};
+use quorate_kinds::kind::Outcome;
 
 /// The maximum number of runs that are submitted to the thread pool at a time. This number is large
 /// enough to keep all threads busy until the event loop submits more runs.
@@ -117,7 +117,7 @@ impl Executor {
 /// - The agent is stopping, or the resource left the graph. This result is not logged.
 fn result_of_unstarted(late: Option<Duration>) -> (Result<Outcome, String>, bool) {
     match late {
-        Some(limit) => (Err(engine::timeout_message(limit)), true),
+        Some(limit) => (Err(scheduler::timeout_message(limit)), true),
         None => (Err("cancelled".to_owned()), false),
     }
 }

@@ -20,10 +20,11 @@ use crate::agent::deploys::RunChecks;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 use quorate_base::task;
-use quorate_resources::engine::{RunId, VertexId};
-use quorate_resources::kind::{
-    Context, DirectoryTurns, OpenDirectories, Outcome, Replaced, Resource, Withheld,
-};
+use quorate_engine::scheduler::{RunId, VertexId};
+use quorate_kinds::kind::{Context, Outcome, Resource, Withheld};
+use quorate_machine::directory::OpenDirectories;
+use quorate_machine::directory_turn::DirectoryTurns;
+use quorate_machine::replaced::Replaced;
 
 /// The result of a run.
 #[derive(Debug)]
@@ -375,7 +376,7 @@ fn span(resource: &ResourceId, run: RunId) -> tracing::Span {
 mod tests {
     use super::*;
     use crate::agent::test_run::context;
-    use quorate_resources::kind::Watch;
+    use quorate_kinds::kind::Watch;
 
     #[derive(Debug)]
     struct Panics;

@@ -3,12 +3,15 @@
 
 use std::sync::Arc;
 
-use quorate_resources::gate::Guard;
-use quorate_resources::graph::{Graph, Origin, Vertex};
-use quorate_resources::kind::ledger::{Deploy, Ledger, Newcomer, Replacement, SECRET, Swap};
-use quorate_resources::kind::validate::{Sets, set_of};
-use quorate_resources::kind::{ARCHIVE, Recorder, Resource, VALIDATE};
-use quorate_resources::undo::{History, Owners, Replacements};
+use quorate_engine::gate::Guard;
+use quorate_engine::graph::Graph;
+use quorate_engine::undo::{Owners, Replacements};
+use quorate_kinds::kind::{Newcomer, Origin, Resource, VALIDATE, Vertex};
+use quorate_kinds::ledger::history::History;
+use quorate_kinds::ledger::{Deploy, Ledger, Recorder};
+use quorate_kinds::names::ARCHIVE;
+use quorate_kinds::shared::validate::{Sets, set_of};
+use quorate_kinds::steps::{Replacement, SECRET, Swap};
 
 pub(in crate::agent) struct Safeguards {
     pub(in crate::agent) ledger: Arc<Ledger>,

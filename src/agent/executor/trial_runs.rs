@@ -8,9 +8,9 @@ use super::Executor;
 use super::runs::RunEnd;
 use crate::agent::deploys::{RunChecks, StoreChecks};
 use quorate_base::ident::ResourceId;
-use quorate_resources::engine::RunId;
-use quorate_resources::graph::Graph;
-use quorate_resources::kind::{GraphView as _, Outcome};
+use quorate_engine::graph::Graph;
+use quorate_engine::scheduler::RunId;
+use quorate_kinds::kind::{GraphView as _, Outcome};
 
 #[derive(Default)]
 pub(in crate::agent) struct TrialRuns {

@@ -15,7 +15,8 @@ use tokio::time::timeout;
 use super::Executor;
 use super::runs::RunEnd;
 use quorate_base::events::{Action, Event, Kind, journal};
-use quorate_resources::kind::{ChangedFile, Outcome, ServiceFiles};
+use quorate_kinds::builtin::svc::unrefreshed::{ChangedFile, ServiceFiles};
+use quorate_kinds::kind::Outcome;
 
 /// A warning is not worth a longer delay of the resources after the file.
 const REVIEW_LIMIT: Duration = Duration::from_secs(10);
@@ -52,7 +53,7 @@ impl Executor {
             };
             if counts
                 && let Some(change) =
-                    ChangedFile::of(graph, &ended.vertex.resource, &*ended.resource)
+                    ChangedFile::of(&**graph, &ended.vertex.resource, &*ended.resource)
             {
                 changes.push(change);
                 return true;
@@ -67,7 +68,7 @@ impl Executor {
         let graph = graph.clone();
         let files = self.reviews.files.clone();
         self.reviews.tasks.spawn(async move {
-            let review = async { files.lock().await.warnings(&graph, &changes).await };
+            let review = async { files.lock().await.warnings(&*graph, &changes).await };
             // The runs must end, whatever becomes of the review.
             let found = timeout(REVIEW_LIMIT, AssertUnwindSafe(review).catch_unwind()).await;
             let mut found = found.ok().and_then(Result::ok).unwrap_or_default().into_iter();

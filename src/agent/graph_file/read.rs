@@ -20,8 +20,8 @@ use quorate_base::diag::{self, Diagnostic, Severity, Sources};
 use quorate_base::ident::HostName;
 use quorate_base::secrets::age;
 use quorate_base::text::decode;
+use quorate_engine::graph::{PathOf, Program, ResourceSpec};
 use quorate_exchange::deploy::{Directory, RunningDeploy};
-use quorate_resources::graph::{PathOf, Program, ResourceSpec};
 use quorate_site::expand::{self, Reading, Roles};
 use quorate_site::yaml::{self, TEXT_BYTES_MAX};
 use quorate_template::CollectRule;
@@ -36,7 +36,7 @@ pub struct ParsedFile {
     /// The deploy that the file comes from.
     pub deploy: Option<RunningDeploy>,
     /// What the host knew about its deploys when it took the file.
-    pub(crate) history: Arc<quorate_resources::undo::History>,
+    pub(crate) history: Arc<quorate_kinds::ledger::history::History>,
     /// Set if the file is a site. The program is then the site's last expansion.
     pub(crate) site: Option<Box<LoadedSite>>,
     /// Set once the program has a place for a catalog of Puppet.

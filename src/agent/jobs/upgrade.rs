@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 use serde::Deserialize;
 
 use super::JobFolder;
-use crate::installation::etcd::{self, Unpacked, series};
+pub(super) use crate::installation::etcd;
+use crate::installation::etcd::{Unpacked, series};
 use crate::installation::service::{self, UNIT};
 use crate::installation::{Error, PROGRAM, identity, put, script};
 use crate::protocol::socket;

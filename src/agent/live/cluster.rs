@@ -11,7 +11,7 @@ use quorate_base::store::follow::{FollowEvent, follow_quietly};
 use quorate_base::store::{Change, Store};
 use quorate_exchange::exchange::site::policy::Ruling;
 use quorate_exchange::exchange::{DEFAULT_CHANNEL, Export, ExportTopic, Site};
-use quorate_resources::kind;
+use quorate_kinds::builtin::kv;
 use quorate_site::mcl::{Answer, Value};
 use quorate_template::matching::is_among;
 
@@ -21,7 +21,7 @@ pub(super) async fn follow_key(
     key: &str,
     by_host: bool,
 ) -> Option<()> {
-    let prefix = kind::key_in_store(key) + if by_host { "/" } else { "" };
+    let prefix = kv::key_in_store(key) + if by_host { "/" } else { "" };
     let mut events = follow_quietly(store, &prefix);
     let mut all = BTreeMap::new();
     loop {

@@ -8,7 +8,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::time::sleep;
 
 use super::{ANSWER_BYTES_MAX, Slot, text, too_large};
-use quorate_resources::kind::process::{Line, Running};
+use quorate_machine::process::{Line, Running};
 use quorate_site::mcl::Answer;
 
 /// How much output is read at once, and the pause after it. A command that prints without end then

@@ -14,8 +14,8 @@ use tokio::time::sleep;
 use super::{ANSWER_BYTES_MAX, Slot, Sources, text};
 use crate::agent::watch::Aside;
 use quorate_base::task;
-use quorate_resources::kind::file::clean;
-use quorate_resources::kind::led_to;
+use quorate_machine::directory::led_to;
+use quorate_machine::path::clean;
 use quorate_site::mcl::{Answer, Query, Value};
 
 /// How often the load and the uptime are read. The kernel reports no changes of them.

@@ -26,8 +26,8 @@ use quorate_base::spec::{self, Fields};
 use quorate_base::store::Store;
 use quorate_base::task;
 use quorate_exchange::exchange::Site;
-use quorate_resources::kind::private;
-use quorate_resources::kind::value::ANY;
+use quorate_kinds::builtin::value::ANY;
+use quorate_kinds::kind::private;
 use quorate_site::expand::mcl::{Answers, Queries};
 use quorate_site::mcl::{Answer, Query, Value};
 

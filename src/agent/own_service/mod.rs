@@ -24,7 +24,7 @@ use quorate_base::store::retry::Backoff;
 use quorate_base::task;
 use quorate_cluster::runtime::Operator;
 use quorate_cluster::{ClusterStatus, Role};
-use quorate_resources::kind::{InGraph, OwnRestart};
+use quorate_kinds::kind::{InGraph, OwnRestart};
 
 /// How long an agent with new settings may take to be back in its cluster. With the next start,
 /// this stays below the time after which a voter counts as dead.

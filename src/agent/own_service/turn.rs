@@ -7,7 +7,7 @@ use quorate_base::store::retry::Backoff;
 use quorate_base::store::{Compare, Op, PREFIX, Store, StoreError, Txn};
 use quorate_cluster::requests::{Answer, Request, roll};
 use quorate_cluster::runtime::Operator;
-use quorate_resources::kind::InGraph;
+use quorate_kinds::kind::InGraph;
 
 /// A turn ends by itself after this time, in case its host never returns.
 const LEASE: Duration = Duration::from_secs(600);

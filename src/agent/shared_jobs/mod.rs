@@ -18,12 +18,13 @@ use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::spec::Fields;
 use quorate_base::store::Store;
 use quorate_base::task;
+use quorate_engine::graph::Graph;
+use quorate_engine::scheduler::Engine;
 use quorate_exchange::job_starts::{self, LATENESS_MAX};
 use quorate_exchange::turns::of_kind;
+use quorate_kinds::builtin::cron::shared_job::SharedJob;
+use quorate_protocol::status::State;
 use quorate_protocol::verdict::{HostProblem, ProblemKind};
-use quorate_resources::engine::{Engine, State};
-use quorate_resources::graph::Graph;
-use quorate_resources::kind::SharedJob;
 
 /// The clock, the calendar and the unit of a job. All times are in Unix seconds.
 #[async_trait]

@@ -14,7 +14,7 @@ use super::settings::Settings;
 use crate::protocol::{EXIT_DONE, EXIT_TIME};
 use quorate_base::ident::listed;
 use quorate_cluster::runtime::AgentOrder;
-use quorate_resources::engine::{Event, VertexId};
+use quorate_engine::scheduler::{Event, VertexId};
 
 /// When `--max-runtime` expires, the agent cancels all runs and waits at most this long for them to
 /// end. The limit is needed because a run can hang on a dead disk and ignore the cancellation.

@@ -13,12 +13,10 @@ use super::graph_file::read::ParsedFile;
 use quorate_base::events::{Action, Event, Kind, journal};
 use quorate_base::facts::Facts;
 use quorate_base::ident::counted;
+use quorate_engine::graph::Graph;
+use quorate_engine::undo::{Conditions, Coverage, InSource, Owners, Selector, SiteQueries, Undoer};
 use quorate_exchange::desired::Planner;
-use quorate_resources::graph::Graph;
-use quorate_resources::kind::ledger::{Basis, Report, Verdict};
-use quorate_resources::undo::{
-    Conditions, Coverage, InSource, Owners, Selector, SiteQueries, Undoer,
-};
+use quorate_kinds::ledger::{Basis, UndoReport, UndoVerdict};
 use quorate_site::expand::{Host, Memo};
 use quorate_template::matching::ThisHost;
 
@@ -149,16 +147,16 @@ pub(super) fn selector(source: &ParsedFile, planner: &Planner) -> Option<Arc<dyn
     planner.selector(runs_own_file.then(|| source.program.clone()))
 }
 
-pub(super) fn record(Report { resource, verdict, text }: Report) {
+pub(super) fn record(UndoReport { resource, verdict, text }: UndoReport) {
     let (action, text) = match verdict {
-        Verdict::Undone => (Action::Undone, format!("{resource} undone: {text}")),
-        Verdict::Kept => (Action::Kept, format!("{resource} kept: {text}")),
-        Verdict::Held => (Action::Held, format!("{resource}: undo held, because {text}")),
+        UndoVerdict::Undone => (Action::Undone, format!("{resource} undone: {text}")),
+        UndoVerdict::Kept => (Action::Kept, format!("{resource} kept: {text}")),
+        UndoVerdict::Held => (Action::Held, format!("{resource}: undo held, because {text}")),
     };
     match verdict {
-        Verdict::Undone => {}
-        Verdict::Kept => tracing::info!("{text}"),
-        Verdict::Held => tracing::warn!("{text}; see `quorate undo`"),
+        UndoVerdict::Undone => {}
+        UndoVerdict::Kept => tracing::info!("{text}"),
+        UndoVerdict::Held => tracing::warn!("{text}; see `quorate undo`"),
     }
     journal::record(Event::new(Kind::Resource, action, resource, text));
 }

@@ -9,8 +9,9 @@ use crate::agent::copies::Copies;
 use quorate_base::disk::RECORDS;
 use quorate_base::events::{Action, Event, Kind, journal};
 use quorate_base::state_file;
-use quorate_resources::kind::ledger::{Entries, Entry, digest};
-use quorate_resources::kind::{COPY_BYTES_MAX, unrestored_original};
+use quorate_kinds::builtin::file::undo::unrestored_original;
+use quorate_kinds::ledger::{Entries, Entry, digest};
+use quorate_machine::replaced::COPY_BYTES_MAX;
 
 const ARCHIVE: &str = "archive/originals";
 

@@ -8,14 +8,14 @@ use std::time::{Duration, Instant};
 use crate::agent::executor::RunSurroundings;
 use quorate_base::ident::ResourceId;
 use quorate_base::secrets;
+use quorate_engine::gate::HeldChange;
+use quorate_engine::graph::Graph;
+use quorate_engine::undo;
 use quorate_exchange::questions::WaitingUndo;
-use quorate_resources::gate::HeldChange;
-use quorate_resources::graph::{Graph, Vertex};
-use quorate_resources::kind::ledger::{
-    Entry, Fate, Hold, Ledger, OtherChanges, Owner, Step, UNDO, UndoForecast,
-};
-use quorate_resources::kind::{ARCHIVE, Context, PathsInGraph};
-use quorate_resources::undo;
+use quorate_kinds::kind::{Context, PathsInGraph, Vertex};
+use quorate_kinds::ledger::{Entry, Fate, Hold, Ledger, Owner};
+use quorate_kinds::names::{ARCHIVE, UNDO};
+use quorate_kinds::steps::{OtherChanges, UndoForecast, UndoStep};
 
 /// Entries, and what a dry run of their undos needs.
 pub(in crate::agent) struct Preview {
@@ -56,7 +56,7 @@ impl Waiting {
 
 /// The undo of one resource, ready for a dry run.
 struct TrialStep {
-    step: Step,
+    step: UndoStep,
     /// The held ones count as confirmed.
     entries: Vec<Entry>,
     held: Option<String>,
@@ -116,7 +116,7 @@ impl Preview {
     /// The new line, setting or archive that takes the place of what a step undoes.
     async fn heir(
         &self,
-        step: &Step,
+        step: &UndoStep,
         entries: &[Entry],
         changed: &[&Vertex],
     ) -> Option<ResourceId> {

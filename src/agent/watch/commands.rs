@@ -23,8 +23,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::WatchEvent;
 use quorate_base::task;
-use quorate_resources::kind::process::{Ended, Line, Running, Tail};
-use quorate_resources::kind::{Reporter, Source};
+use quorate_machine::process::{Ended, Line, Running, Tail};
+use quorate_machine::source::{Reporter, Source};
 
 /// While a command keeps printing lines, its task waits at least this long between two events.
 const REPORT_PAUSE: Duration = Duration::from_millis(100);

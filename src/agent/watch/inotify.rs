@@ -29,7 +29,8 @@ use super::queue::{Event, InotifyQueue, Moved};
 use super::unclosed::Unclosed;
 use quorate_base::deadline::until;
 use quorate_base::task;
-use quorate_resources::kind::{MoveAnnouncer, OwnMoves, PathFilter};
+use quorate_kinds::kind::PathFilter;
+use quorate_machine::own_moves::{MoveAnnouncer, OwnMoves};
 
 /// The capacity of the event channel: large enough to deliver events in batches. Further events
 /// wait in [`Pending`].

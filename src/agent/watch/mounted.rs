@@ -10,7 +10,8 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use super::paths::Wd;
-use quorate_resources::kind::{KernelFile, MOUNTINFO, unescape_mount_field};
+use quorate_kinds::builtin::mount::table::{MOUNTINFO, unescape};
+use quorate_machine::kernel_file::KernelFile;
 
 /// For each mount point, a description of its mounts. The paths are stored as text, which is far
 /// cheaper to compare than their components.
@@ -78,7 +79,7 @@ fn points(list: &[u8]) -> Points {
     for line in list.split(|byte| *byte == b'\n') {
         let fields: Vec<&[u8]> = line.split(|byte| *byte == b' ').take(6).collect();
         if let Some(point) = fields.get(4) {
-            points.entry(unescape_mount_field(point)).or_default().extend(fields.join(&b' '));
+            points.entry(unescape(point)).or_default().extend(fields.join(&b' '));
         }
     }
     points

@@ -13,7 +13,7 @@ use super::error::{Refusal, WatchError};
 use super::id_map::IdMap;
 use super::id_set::IdSet;
 use quorate_base::disk::TEMPORARY;
-use quorate_resources::kind::PathFilter;
+use quorate_kinds::kind::PathFilter;
 
 /// The kernel's number for a watch. The kernel does not reuse it.
 pub(super) type Wd = i32;

@@ -14,8 +14,10 @@ use tokio::time::{Duration, Instant};
 use super::id_map::IdMap;
 use super::{Commands, FileWatcherHandle, POLL, Scope, WatchError, WatchEvent, WatchRequest};
 use quorate_base::task;
-use quorate_resources::engine::VertexId;
-use quorate_resources::kind::{MoveAnnouncer, PathFilter, Watch, led_to};
+use quorate_engine::scheduler::VertexId;
+use quorate_kinds::kind::{PathFilter, Watch};
+use quorate_machine::directory::led_to;
+use quorate_machine::own_moves::MoveAnnouncer;
 
 /// How many watch IDs are reserved for each source file (the graph file and the `--collect` file).
 /// One ID is for the file itself. If the file is reached through symbolic links, the other IDs are

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use crate::cli::inventory::Listed;
 use quorate_base::diag::{Diagnostic, Severity};
 use quorate_base::spec::rule::Own;
+use quorate_engine::graph::Program;
 use quorate_exchange::desired::deadlock::{self, Deadlock};
 use quorate_exchange::desired::drain_traps;
 use quorate_exchange::exchange::{HostInfo, Site};
-use quorate_resources::graph::Program;
 use quorate_site::expand::{Host, Memo, Source};
 use quorate_template::matching::ThisHost;
 

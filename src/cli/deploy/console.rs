@@ -20,7 +20,7 @@ use quorate_exchange::deploy::consent::PreviewRecord;
 use quorate_exchange::deploy::harm::Harms;
 use quorate_exchange::deploy::rollout::{CheckPurpose, RolloutProgress};
 use quorate_exchange::exchange::convergence::FAILED_MAX;
-use quorate_resources::gate::Risk;
+use quorate_kinds::risk::Risk;
 
 pub(super) struct DeployConsole<'a, 'd> {
     pub(super) output: &'a Output,

@@ -7,13 +7,12 @@ use super::{Output, advice, forecast, outcome, show};
 use crate::colour::Palette;
 use crate::fleet::ask::plain;
 use crate::fleet::deploy::check::Checked;
-use crate::fleet::deploy::harm_text;
-use crate::fleet::deploy::names;
+use crate::fleet::deploy::{harm_text, names};
 use crate::stderr::tell;
 use quorate_base::ident::{HostName, shown};
 use quorate_exchange::deploy::progress::grouped;
 use quorate_exchange::deploy::rollout::{RolloutExcuse, RolloutProgress};
-use quorate_resources::gate::{Trigger, needs_confirmation};
+use quorate_kinds::risk::{Trigger, needs_confirmation};
 
 /// A log names the awaited hosts only after this time. A usual deploy then prints the same on a
 /// slow machine.

@@ -16,13 +16,14 @@ use crate::fleet::deploy::harm_text;
 use crate::fleet::deploy::secrets::NewReaders;
 use crate::fleet::deploy::source::shown_path;
 use crate::fleet::known::Known;
-use crate::protocol::status;
+pub(super) use crate::protocol::status;
 use crate::stderr::tell;
 use quorate_base::ident::{HostName, ResourceId, counted, shown, shown_up_to};
 use quorate_cluster::time;
 use quorate_exchange::deploy::Step;
 use quorate_exchange::deploy::preview::{Difference, ResourceChange};
-use quorate_exchange::deploy::progress::{self, HostState, grouped};
+pub(super) use quorate_exchange::deploy::progress;
+use quorate_exchange::deploy::progress::{HostState, grouped};
 use quorate_exchange::deploy::verdict::{self, DeployVerdict};
 
 /// The width of the first column.

@@ -20,7 +20,7 @@ use quorate_exchange::exchange::requests::listing::Row;
 use quorate_exchange::exchange::requests::{Answer, PolicyView, Request};
 use quorate_exchange::exchange::site::policy::{self, Policy};
 use quorate_exchange::exchange::{Address, HostInfo, Site};
-use quorate_resources::kind::{self, Power};
+use quorate_kinds::kind::{self, Power};
 use quorate_site::yaml;
 
 const EXAMPLES: &str = "\

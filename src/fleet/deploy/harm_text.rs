@@ -10,7 +10,7 @@ use crate::colour::{Palette, Tone};
 use quorate_base::ident::{counted, shown};
 use quorate_exchange::deploy::harm::Harms;
 use quorate_exchange::deploy::progress::grouped;
-use quorate_resources::gate::Risk;
+use quorate_kinds::risk::Risk;
 
 /// Everything that a user confirms.
 pub(crate) fn all_lines(harms: &Harms, palette: Palette) -> String {

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use quorate_base::diag::{Sources, Span};
 use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::spec::{Fields, HostSelector, Value};
+use quorate_engine::graph::{Program, ResourceSpec};
 use quorate_exchange::desired;
 use quorate_exchange::exchange::site::policy::Policy;
 use quorate_exchange::exchange::{Export, Site};
-use quorate_resources::graph::{Program, ResourceSpec};
-use quorate_resources::kind::str_field;
+use quorate_kinds::kind::str_field;
 use quorate_site::expand::{ExportOutline, Source, without_stamps};
 use quorate_template::matching::ThisHost;
 

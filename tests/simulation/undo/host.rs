@@ -5,17 +5,19 @@ use std::fmt::Arguments;
 use std::sync::Arc;
 
 use dice::Dice;
-use quorate::graph::{Graph, Vertex};
+use quorate::graph::Graph;
 use quorate::ident::ResourceId;
-use quorate::kind::ledger::{
-    self, Basis, Entries, Entry, Fate, Hold, Ledger, ObjectOrigin, Owner, Part, Revision,
-    Settlement, UNDO, Verdict, View,
-};
 use quorate::spec::Value;
 use quorate_base::spec::UndoWhen;
-use quorate_resources::undo::{
-    Conditions, Effect, Event, History, Inputs, Owners, Plan, RunResults, Supply, Undoer,
+use quorate_engine::undo::{
+    Conditions, Effect, Event, Inputs, Owners, Plan, RunResults, Supply, Undoer,
 };
+use quorate_kinds::kind::{self, ObjectOrigin, Vertex};
+use quorate_kinds::ledger::history::History;
+use quorate_kinds::ledger::{
+    Basis, Entries, Entry, Fate, Hold, Ledger, Owner, Part, Revision, Settlement, UndoVerdict, View,
+};
+use quorate_kinds::names::UNDO;
 use serde_json::json;
 
 use super::kinds::{self, ORIGINAL, State};
@@ -240,8 +242,8 @@ impl Host {
                 Some(existence) if existence.before == false => ObjectOrigin::CreatedAndLeaves,
                 _ => ObjectOrigin::Found,
             };
-            let is_harmful = matches!(effect, ledger::Effect::Harmful(..));
-            if is_harmful || ledger::returning(&entry, &effect, || origin).is_some() {
+            let is_harmful = matches!(effect, kind::UndoEffect::Harmful(..));
+            if is_harmful || kind::returning(&entry, &effect, || origin).is_some() {
                 returning.insert(object);
             }
         }
@@ -324,7 +326,7 @@ impl Host {
                 Effect::Record(ids) | Effect::Retry(ids) => {
                     self.process.results.retain(|id, _| !ids.contains(id));
                 }
-                Effect::Report(report) if report.verdict == Verdict::Kept => {
+                Effect::Report(report) if report.verdict == UndoVerdict::Kept => {
                     self.kept.insert(object_of(&Owner::parse(&report.resource)));
                 }
                 Effect::Report(_) | Effect::Examine(_) => {}
@@ -480,7 +482,9 @@ impl Host {
         let now = self.objects[object];
         let mut first = None;
 
-        for claim in ledger::of(kind).expect("it has an undo").claims(&vertex.id, &vertex.fields) {
+        for claim in
+            kind::find_undo(kind).expect("it has an undo").claims(&vertex.id, &vertex.fields)
+        {
             let part = claim.aspect.clone();
             let old = self.open_entry(&claim.object, &part).cloned();
             let owner = self.process.owners.of(vertex, &part);
@@ -542,7 +546,7 @@ impl Host {
         let (effect, next) = kinds::undo(entry, self.objects[object]);
         self.trace(format_args!("  {effect:?}: {:?} becomes {next:?}", self.objects[object]));
         match effect {
-            ledger::Effect::Undone(_) | ledger::Effect::Harmful(..) => {
+            kind::UndoEffect::Undone(_) | kind::UndoEffect::Harmful(..) => {
                 self.check_return(entry, next);
                 if self.objects[object] == ORIGINAL && !entry.is_rollback() {
                     self.replaced_by.insert(object, self.deploy.id);
@@ -552,8 +556,8 @@ impl Host {
                 self.process.results.remove(&self.deploy.edition.resource(object).id);
                 Fate::Done { changed: true }
             }
-            ledger::Effect::Withheld(_) => Fate::Left,
-            ledger::Effect::Kept(_) if object == PACKAGE => {
+            kind::UndoEffect::Withheld(_) => Fate::Left,
+            kind::UndoEffect::Kept(_) if object == PACKAGE => {
                 self.kept.insert(object);
                 Fate::Done { changed: false }
             }

@@ -1,8 +1,9 @@
 //! Models what each kind records, and what its undo does to the state of an object. The real kinds
 //! say what a resource claims, which entries outlast it, and what an effect brings back.
 
-use quorate::kind::ledger::{Effect, Entry, Fate, PUT_BACK, Part};
-use quorate_resources::gate::Risk;
+use quorate_kinds::kind::{PUT_BACK, UndoEffect};
+use quorate_kinds::ledger::{Entry, Fate, Part};
+use quorate_kinds::risk::Risk;
 use serde_json::{Value as Json, json};
 
 use super::site::{COMMANDS, LOGIN_KEY, MEMBERSHIP, Object, PACKAGE, SERVICE, object_of};
@@ -14,9 +15,9 @@ pub(super) type State = Option<usize>;
 /// The state of each object that a host has before its first deploy.
 pub(super) const ORIGINAL: State = Some(0);
 
-const REMOVED: Effect = Effect::Undone(["remove", "removed"]);
-const RESTORED: Effect = Effect::Undone(PUT_BACK);
-const REOPENED: Effect = Effect::Harmful(PUT_BACK, Risk::Reopens);
+const REMOVED: UndoEffect = UndoEffect::Undone(["remove", "removed"]);
+const RESTORED: UndoEffect = UndoEffect::Undone(PUT_BACK);
+const REOPENED: UndoEffect = UndoEffect::Harmful(PUT_BACK, Risk::Reopens);
 
 /// Whether a resource that claims the part goes on with this entry.
 pub(super) fn is_open(entry: &Entry) -> bool {
@@ -70,7 +71,7 @@ pub(super) fn written_part(object: Object, existence: &Entry) -> Option<Part> {
 }
 
 /// What the undo of an entry does to an object in the state `now`, and the state after it.
-pub(super) fn undo(entry: &Entry, now: State) -> (Effect, State) {
+pub(super) fn undo(entry: &Entry, now: State) -> (UndoEffect, State) {
     let object = object_of(&entry.owner.id());
     let is_rollback = entry.is_rollback();
     let before = &entry.before;
@@ -78,37 +79,39 @@ pub(super) fn undo(entry: &Entry, now: State) -> (Effect, State) {
 
     let (effect, next) = match (object, &entry.claim.aspect) {
         _ if COMMANDS.contains(&object) => (REMOVED, None),
-        (_, Part::Existence) if *before == true => (Effect::Nothing, now),
+        (_, Part::Existence) if *before == true => (UndoEffect::Nothing, now),
         (_, Part::Existence) => (REMOVED, None),
-        (SERVICE, _) if *before == true => (Effect::Undone(["start", "started"]), ORIGINAL),
-        (SERVICE, _) => (Effect::Undone(["stop", "stopped"]), None),
+        (SERVICE, _) if *before == true => (UndoEffect::Undone(["start", "started"]), ORIGINAL),
+        (SERVICE, _) => (UndoEffect::Undone(["stop", "stopped"]), None),
         (LOGIN_KEY, _) if is_rollback && before["line"].is_string() => (REOPENED, ORIGINAL),
         (LOGIN_KEY, _) => (REMOVED, None),
         (MEMBERSHIP, _) => undo_membership(before, now, is_rollback),
-        (PACKAGE, _) if old_value.is_none() || now.is_none() => (Effect::Nothing, now),
-        (PACKAGE, _) if !is_rollback => (Effect::Kept("version stays".to_owned()), now),
+        (PACKAGE, _) if old_value.is_none() || now.is_none() => (UndoEffect::Nothing, now),
+        (PACKAGE, _) if !is_rollback => (UndoEffect::Kept("version stays".to_owned()), now),
         _ => (RESTORED, old_value),
     };
 
     let is_written = now.is_some_and(|value| entry.written.contains(&value.to_string()));
     match effect {
-        Effect::Undone(_) | Effect::Harmful(..) if next == now => (Effect::Nothing, now),
-        Effect::Undone(_) if is_file(object) && !is_written => {
-            (Effect::Kept("changed by others".to_owned()), now)
+        UndoEffect::Undone(_) | UndoEffect::Harmful(..) if next == now => {
+            (UndoEffect::Nothing, now)
+        }
+        UndoEffect::Undone(_) if is_file(object) && !is_written => {
+            (UndoEffect::Kept("changed by others".to_owned()), now)
         }
         effect => (effect, next),
     }
 }
 
 /// `before` says whether the user was a member, or lists the groups that the user had.
-fn undo_membership(before: &Json, now: State, is_rollback: bool) -> (Effect, State) {
+fn undo_membership(before: &Json, now: State, is_rollback: bool) -> (UndoEffect, State) {
     if *before == false {
         (RESTORED, None)
     } else if *before == true || *before == json!([]) || now.is_some() {
-        (Effect::Nothing, now)
+        (UndoEffect::Nothing, now)
     } else if is_rollback {
         (REOPENED, ORIGINAL)
     } else {
-        (Effect::Withheld("it stays out of sudo".to_owned()), now)
+        (UndoEffect::Withheld("it stays out of sudo".to_owned()), now)
     }
 }

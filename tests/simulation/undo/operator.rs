@@ -9,9 +9,11 @@ use quorate::deploy::consent::{PreviewRecord, UndoCommand};
 use quorate::deploy::harm::Harms;
 use quorate::deploy::{DeployRecord, Deploys, RolledBack, RunningDeploy};
 use quorate::ident::HostName;
-use quorate::kind::ledger::{Deploy, Revision};
-use quorate_resources::undo::consent::{fingerprint, site_subject};
-use quorate_resources::undo::{Conditions, Event, History, Undoer};
+use quorate_engine::undo::{
+    Conditions, Event, Undoer, history_after_deploy, history_after_rollback,
+};
+use quorate_kinds::ledger::history::{History, fingerprint, site_subject};
+use quorate_kinds::ledger::{Deploy, Revision};
 
 use super::host::{Faults, Host};
 use super::site::{COMMANDS, Edition, OBJECTS, Object};
@@ -236,8 +238,12 @@ impl Operator {
         self.highest += 1;
         let next = StoredDeploy { id: self.highest, edition, showing, rollback: None };
         let Host { history, process, ledger, .. } = &self.host;
-        let history =
-            history.after_deploy(&next.digest(), &process.owners.graph, ledger.basis.as_ref());
+        let history = history_after_deploy(
+            history,
+            &next.digest(),
+            &process.owners.graph,
+            ledger.basis.as_ref(),
+        );
         let preview = self.dry_run(&next, history);
         self.store.push(next);
         preview
@@ -278,7 +284,8 @@ impl Operator {
         }
 
         let Host { history, process, ledger, .. } = &self.host;
-        let history = history.after_rollback(
+        let history = history_after_rollback(
+            history,
             Some(target.name()),
             taken_back,
             &process.owners.graph,

@@ -10,12 +10,13 @@
 
 use std::collections::BTreeSet;
 
-use quorate::kind::ledger::{self, Basis, Entries, Entry, Fate, Reason, Revision};
-use quorate_resources::undo::{Effect, Plan, holds};
+use quorate_engine::undo::{Effect, Plan, holds};
+use quorate_kinds::ledger::{Basis, Entries, Entry, Fate, Reason, Revision};
 
 use super::host::Host;
 use super::kinds::{ORIGINAL, State};
 use super::site::{COMMANDS, LOGIN_KEY, MEMBERSHIP, OBJECTS, Object, object_of};
+use quorate_kinds::kind;
 
 /// Where the entry of a command comes from.
 #[derive(Clone, Copy)]
@@ -92,7 +93,7 @@ impl Host {
     fn is_claimed(&self, entry: &Entry) -> bool {
         let object = object_of(&entry.owner.id());
         let resource = self.deploy.edition.resource(object);
-        let undo = ledger::of(&entry.kind).expect("it has an undo");
+        let undo = kind::find_undo(&entry.kind).expect("it has an undo");
         self.deploy.edition.declared(self.traits).contains(&object)
             && undo.claims(&resource.id, &resource.fields).contains(&entry.claim)
     }

@@ -11,18 +11,20 @@ use quorate::diag::Diagnostic;
 use quorate::facts::Facts;
 use quorate::graph::{Graph, Program, compile};
 use quorate::ident::{HostName, ResourceId};
-use quorate::kind::ledger::{
-    self, Basis, Deploy, Entries, Entry, Fate, Ledger, Part, Settlement, View, digest,
-};
 use quorate::matching::ThisHost;
 use quorate_base::spec::UndoPolicy;
-use quorate_resources::undo::{
-    Conditions, Effect, Event, History, InSource, Inputs, Owners, RunResults, SiteQueries, Undoer,
+use quorate_engine::undo::{
+    Conditions, Effect, Event, InSource, Inputs, Owners, RunResults, SiteQueries, Undoer,
+};
+use quorate_kinds::ledger::history::History;
+use quorate_kinds::ledger::{
+    Basis, Deploy, Entries, Entry, Fate, Ledger, Part, Settlement, View, digest,
 };
 use quorate_site::expand::{self, CompiledRoles, Files, Memo, Reading, Roles, Source};
 
 use super::for_each_seed;
 use super::promise::{check_same_plan, check_settled};
+use quorate_kinds::kind;
 
 const SEEDS: u64 = 20;
 const ACTIONS: usize = 20;
@@ -300,7 +302,7 @@ impl Host<'_> {
         let is_deployed = self.history.running.is_some();
         for vertex in owners.graph.vertices.values().filter(|it| owners.records(it, is_deployed)) {
             let kind = vertex.id.kind();
-            let Some(undo) = ledger::of(kind) else { continue };
+            let Some(undo) = kind::find_undo(kind) else { continue };
             let claims = undo.claims(&vertex.id, &vertex.fields);
             let has_content = claims.iter().any(|claim| claim.aspect == Part::Content);
 

@@ -6,11 +6,12 @@ use std::path::Path;
 use std::sync::{Arc, LazyLock};
 
 use dice::Dice;
-use quorate::graph::{Edge, EdgeOrigin, Graph, Vertex, compile};
+use quorate::graph::{Edge, EdgeOrigin, Graph, compile};
 use quorate::ident::ResourceId;
-use quorate::kind::ledger::Basis;
 use quorate_base::spec::{UndoPolicy, UndoTerms, UndoWhen};
-use quorate_resources::undo::{InSource, LIMIT, Owners, SiteQueries};
+use quorate_engine::undo::{InSource, LIMIT, Owners, SiteQueries};
+use quorate_kinds::kind::Vertex;
+use quorate_kinds::ledger::Basis;
 
 use super::kinds::{self, State};
 

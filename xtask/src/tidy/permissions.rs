@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
+use super::layers::Layers;
 use super::pure::Pure;
 
 /// The file that says what the code may use.
@@ -21,7 +22,6 @@ pub(super) struct Permissions {
     /// The top-level modules of a crate in their order, by the folder of the crate.
     #[serde(default)]
     pub(super) stages: BTreeMap<String, Vec<String>>,
-    /// For a folder, the top-level modules of its crate that it must not use.
     #[serde(default)]
-    pub(super) must_not_use: BTreeMap<String, Vec<String>>,
+    pub(super) layers: Layers,
 }

@@ -31,23 +31,6 @@ pub(super) fn check(source: &Source, stages: &[String]) -> Vec<Finding> {
     found
 }
 
-/// Checks that a file below `folder` uses none of these top-level modules. Tests may.
-pub(super) fn check_forbidden(source: &Source, folder: &str, modules: &[String]) -> Vec<Finding> {
-    if !source.path.starts_with(folder) {
-        return Vec::new();
-    }
-
-    let mut found = Vec::new();
-    for named in source.names() {
-        let used = stage_of(&named.parts, source.module.len().saturating_sub(1));
-        if let Some(used) = used.filter(|used| modules.contains(used)) {
-            let message = format!("{folder} must not use `{used}`; move the shared code down");
-            found.push(Finding::new(&source.path, named.line, message));
-        }
-    }
-    found
-}
-
 /// The top-level module that a path names, in a module that lies `depth` levels below the root.
 fn stage_of(parts: &[String], depth: usize) -> Option<&String> {
     if parts.first()? == "crate" {
@@ -60,20 +43,6 @@ fn stage_of(parts: &[String], depth: usize) -> Option<&String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn folder_uses_no_forbidden_module() {
-        for (path, text, findings) in [
-            ("machine/a.rs", "use crate::kind::Context;", 0),
-            ("machine/a.rs", "use crate::kinds::file;", 1),
-            ("machine/a.rs", "fn f() { super::super::kinds::all(); }", 1),
-            ("ledger/a.rs", "use crate::kinds::file;", 0),
-        ] {
-            let source = Source::parse(&format!("x/src/{path}"), text).unwrap();
-            let found = check_forbidden(&source, "x/src/machine/", &["kinds".to_owned()]);
-            assert_eq!(found.len(), findings, "{path}: {text}");
-        }
-    }
 
     #[test]
     fn stage_uses_no_later_one_and_only_the_last_prints() {

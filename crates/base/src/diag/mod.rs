@@ -1,6 +1,6 @@
 //! Diagnostics about a text, such as a graph file: what is wrong, where, and how to fix it.
 
-mod render;
+pub mod render;
 mod secret;
 mod sources;
 

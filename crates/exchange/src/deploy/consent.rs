@@ -15,8 +15,8 @@ use super::harm::Harms;
 use super::{Deploys, RunningDeploy};
 use crate::exchange::collector::deselection::parse_confirmed_drop;
 use quorate_base::ident::{HostName, ResourceId};
-use quorate_resources::gate::Risk;
-use quorate_resources::undo::consent::{Notice, fingerprint_by_name};
+use quorate_kinds::ledger::history::{Notice, fingerprint_by_name};
+use quorate_kinds::risk::Risk;
 
 /// An `undocmd` that a deploy or a rollback would run on one host.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,5 +1,5 @@
 //! Lists the destructive changes of a command, and makes the code that confirms them. The gate in
-//! [`quorate_resources::gate`] says which of them need that.
+//! [`quorate_engine::gate`] says which of them need that.
 //!
 //! The comparison goes by the service, package, user or key that a resource manages. So a renamed
 //! resource does no harm, and a key cannot return unnoticed under another name.
@@ -13,10 +13,11 @@ use super::consent::UndoCommand;
 use super::directory::digest;
 use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::spec::{Fields, UndoPolicy, UndoWhen};
-use quorate_resources::gate::{Occasion, Risk, needs_confirmation};
-use quorate_resources::kind::{self, Harm, Stake, ledger};
-use quorate_resources::ledger::{Owner, UndoForecast};
-use quorate_resources::undo::consent::fingerprint_by_name;
+use quorate_kinds::kind::{self, Harm, Stake};
+use quorate_kinds::ledger::Owner;
+use quorate_kinds::ledger::history::fingerprint_by_name;
+use quorate_kinds::risk::{Occasion, Risk, needs_confirmation};
+use quorate_kinds::steps::UndoForecast;
 
 /// The length of the part of a code that stands for what the site tells.
 const SITE_DIGITS: usize = 12;
@@ -29,7 +30,10 @@ const SHARED_DIGITS: usize = 11;
 
 /// The kinds whose `state` can do harm.
 pub fn kinds() -> impl Iterator<Item = &'static str> {
-    kind::all().iter().filter(|kind| kind.conduct.harm.stake.is_some()).map(|kind| kind.name())
+    quorate_kinds::builtin::all()
+        .iter()
+        .filter(|kind| kind.conduct.harm.stake.is_some())
+        .map(|kind| kind.name())
 }
 
 /// A harmful change on one host, other than an `undocmd`.
@@ -303,11 +307,11 @@ impl Inventory {
         let (Some(stake), Some(is_present)) = (harm.stake, harm.is_present(fields)) else { return };
 
         // The first claim of these kinds is the one that `state` controls.
-        let claims = ledger::of(id.kind()).map(|it| it.claims(id, fields)).unwrap_or_default();
+        let claims = kind::find_undo(id.kind()).map(|it| it.claims(id, fields)).unwrap_or_default();
         if let Some(claim) = claims.first() {
             let object = format!("{} {:?}", claim.object, claim.aspect);
             let is_for_people =
-                ledger::of(id.kind()).is_none_or(|undo| undo.is_for_people(id, fields));
+                kind::find_undo(id.kind()).is_none_or(|undo| undo.is_for_people(id, fields));
             self.0.insert(object, Declared { id: id.clone(), stake, is_present, is_for_people });
         }
     }

@@ -9,7 +9,7 @@ pub mod collectors;
 pub mod consent;
 pub mod contents;
 mod directory;
-mod fetch;
+pub mod fetch;
 pub mod harm;
 pub mod health;
 mod inputs;

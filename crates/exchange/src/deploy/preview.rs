@@ -26,21 +26,20 @@ use super::Changes;
 use super::directory::digest;
 use super::harm::{self, Inventory};
 use crate::desired::deadlock::{self, Deadlock};
-use crate::desired::drain_traps;
-use crate::desired::{self, Input, Overrides, Planner};
-use crate::exchange::collector::GatherFailure;
-use crate::exchange::collector::KnownExports;
+use crate::desired::{self, Input, Overrides, Planner, drain_traps};
 use crate::exchange::collector::outcome::KeptHosts;
+use crate::exchange::collector::{GatherFailure, KnownExports};
 use crate::exchange::publish::plan::WantedExport;
 use crate::exchange::roster::interest::Interest;
 use crate::exchange::{Content, Export, Exports, Site};
 use quorate_base::diag::Diagnostic;
 use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::spec::{Fields, Value};
-use quorate_resources::graph::{self, EdgeOrigin, EdgeSpec, Graph, Program, ResourceSpec, Vertex};
-use quorate_resources::kind::file::{is_kept_by_once, template};
-use quorate_resources::kind::ledger;
-use quorate_resources::undo::Coverage;
+use quorate_engine::graph::{self, EdgeOrigin, EdgeSpec, Graph, Program, ResourceSpec};
+use quorate_engine::undo::Coverage;
+use quorate_kinds::builtin::file::{is_kept_by_once, template};
+use quorate_kinds::kind;
+use quorate_kinds::kind::{Origin, Vertex};
 use quorate_template::CollectRule;
 use quorate_template::matching::ThisHost;
 
@@ -243,7 +242,7 @@ impl<'s> Preview<'s> {
             if program.collect.iter().any(may_harm)
                 && let Ok((new, _)) = settled(&mut planner, self.scene, host, program, exports, now)
             {
-                for vertex in new.vertices.values().filter(|it| it.origin != graph::Origin::Local) {
+                for vertex in new.vertices.values().filter(|it| it.origin != Origin::Local) {
                     inventory.add(&vertex.id, &vertex.fields);
                 }
             }
@@ -497,7 +496,7 @@ fn differences(
     let mut changes: Vec<ResourceChange> = ids.into_iter().filter_map(change).collect();
     changes.extend(copied);
     changes.extend(refreshes(old, new, &changes));
-    changes.retain(|change| change.id.kind() != quorate_resources::kind::VALIDATE);
+    changes.retain(|change| change.id.kind() != quorate_kinds::kind::VALIDATE);
     changes.sort_by(|a, b| a.id.cmp(&b.id));
     changes
 }
@@ -523,7 +522,7 @@ fn is_renamed(old: &Vertex, new: &Vertex) -> bool {
     // The name is the default of these fields, and the claims show what they come to.
     const NAMING: [&str; 3] = ["path", "file", "key"];
     let kind = old.id.kind();
-    let claims = |it: &Vertex| ledger::of(kind).map(|undo| undo.claims(&it.id, &it.fields));
+    let claims = |it: &Vertex| kind::find_undo(kind).map(|undo| undo.claims(&it.id, &it.fields));
     let mut names = old.fields.keys().chain(new.fields.keys());
     matches!(kind, "file" | "line" | "setting")
         && kind == new.id.kind()

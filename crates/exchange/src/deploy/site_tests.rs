@@ -12,7 +12,7 @@ use quorate_base::diag::Diagnostic;
 use quorate_base::facts::Facts;
 use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::spec::Value;
-use quorate_resources::graph::Program;
+use quorate_engine::graph::Program;
 use quorate_site::expand::{Host, Memo, Private, Reading, Roles, Source, without_stamps};
 use quorate_template::matching::ThisHost;
 
@@ -86,7 +86,7 @@ fn program_of(source: &Source, host: Host<'_>) -> Arc<Program> {
     let expansion = source.for_host(host, &mut Memo::default());
     let report = source.sources().render(&expansion.findings, false);
     assert!(!expansion.findings.iter().any(Diagnostic::is_error), "{report}");
-    quorate_resources::graph::compile(expansion.program.as_ref().unwrap(), &[]).unwrap();
+    quorate_engine::graph::compile(expansion.program.as_ref().unwrap(), &[]).unwrap();
     expansion.program.unwrap()
 }
 
@@ -171,10 +171,7 @@ fn placeholder_of_a_failed_export_is_never_published() {
     let (host, private) = (Machine::new("h1"), Private::default());
     let program = site(TEXT).for_host(host.with(&private), &mut Memo::default()).program.unwrap();
     let exports = crate::desired::exports(&program, &host.me, &Default::default());
-    assert_eq!(
-        exports[0].awaits.as_ref().map(ResourceId::kind),
-        Some(quorate_resources::kind::WAITS)
-    );
+    assert_eq!(exports[0].awaits.as_ref().map(ResourceId::kind), Some(quorate_kinds::kind::WAITS));
 }
 
 proptest! {

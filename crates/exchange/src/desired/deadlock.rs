@@ -9,7 +9,7 @@ use quorate_base::diag::Diagnostic;
 use quorate_base::ident::{HostName, ResourceId, counted};
 use quorate_base::spec::Fields;
 use quorate_base::spec::rule::Own;
-use quorate_resources::graph::{Program, RuleOrder};
+use quorate_engine::graph::{Program, RuleOrder};
 use quorate_template::FullRule;
 use quorate_template::matching::{Filter, Subject, ThisHost, is_among};
 

@@ -11,8 +11,8 @@ use quorate_base::diag::{Diagnostic, Span};
 use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::spec::HealthTerms;
 use quorate_base::spec::rule::{Gone, Reference};
-use quorate_resources::graph::{self, Program};
-use quorate_resources::kind::str_field;
+use quorate_engine::graph::{self, Program};
+use quorate_kinds::kind::str_field;
 use quorate_template::matching::ThisHost;
 use quorate_template::{CollectRule, FullRule};
 

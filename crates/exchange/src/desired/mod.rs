@@ -19,13 +19,13 @@ use quorate_base::diag::Diagnostic;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::rule::Reference;
 use quorate_base::spec::{Meta, Semaphore, UndoPolicy};
-use quorate_protocol::verdict::{HostProblem, ProblemKind};
-use quorate_resources::graph::{
+use quorate_engine::graph::{
     self, Collected, Compiled, EdgeSpec, GatheredResource, Graph, Program, ResourceSpec, RulePlace,
-    Vertex,
 };
-use quorate_resources::ledger::CollectedFrom;
-use quorate_resources::undo::Selector;
+use quorate_engine::undo::Selector;
+use quorate_kinds::kind::{Origin, Vertex};
+use quorate_kinds::ledger::CollectedFrom;
+use quorate_protocol::verdict::{HostProblem, ProblemKind};
 use quorate_template::matching::ThisHost;
 
 pub mod deadlock;
@@ -345,7 +345,7 @@ impl Planner {
             || gathered.any(|(id, own)| own.is_outdated != collection.outdated.contains(id))
             || collection.edges != *self.edges
             || collection.implied_edges != *self.implied_edges
-            || quorate_resources::graph::catalog::collects(program)
+            || quorate_engine::graph::catalog::collects(program)
         {
             return None;
         }
@@ -428,7 +428,7 @@ impl Planner {
     pub fn sources(&self, policy: &UndoPolicy) -> BTreeMap<ResourceId, CollectedFrom> {
         let mut all = self.collector.sources(policy);
         let vertices = &self.graph.vertices;
-        all.retain(|id, _| vertices.get(id).is_some_and(|it| it.origin != graph::Origin::Local));
+        all.retain(|id, _| vertices.get(id).is_some_and(|it| it.origin != Origin::Local));
         all
     }
 

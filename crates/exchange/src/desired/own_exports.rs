@@ -8,7 +8,7 @@ use crate::exchange::collector::{AwaitedExport, EarlierVersion};
 use crate::exchange::publish::plan;
 use crate::exchange::{Address, Content, Export, Policy};
 use quorate_base::ident::ResourceId;
-use quorate_resources::graph::{Program, RuleOrder};
+use quorate_engine::graph::{Program, RuleOrder};
 use quorate_site::expand::OUTPUT;
 use quorate_template::FullRule;
 use quorate_template::matching::ThisHost;

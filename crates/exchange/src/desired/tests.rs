@@ -16,7 +16,8 @@ use crate::exchange::collector::KnownExports;
 use crate::exchange::{Address, Content, DEFAULT_CHANNEL, Export, Site};
 use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::spec::{Fields, Semaphore, Value};
-use quorate_resources::graph::{Program, compile};
+use quorate_engine::graph::Program;
+use quorate_engine::graph::compile;
 use quorate_site::yaml;
 use quorate_template::matching::ThisHost;
 

@@ -21,7 +21,7 @@ use crate::questions::{self, QUESTION_BYTES_MAX};
 use quorate_base::ident::{HostName, Lenient, ResourceId};
 use quorate_base::spec::rule::Reference;
 use quorate_base::store::{Change, Entry};
-use quorate_resources::graph::{Collected, Graph};
+use quorate_engine::graph::{Collected, Graph};
 use quorate_template::{CollectRule, FullRule};
 
 /// The format version of a request.

@@ -16,7 +16,7 @@ use quorate_base::diag::Span;
 use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::spec::{Fields, Value};
 use quorate_base::store::{Change, Entry, Op};
-use quorate_resources::graph::Program;
+use quorate_engine::graph::Program;
 use quorate_template::CollectRule;
 
 fn host(name: &str) -> HostName {

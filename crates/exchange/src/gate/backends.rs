@@ -7,9 +7,9 @@ use crate::exchange::{Address, Policy};
 use crate::turns::of_kind;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, HealthTerms};
-use quorate_resources::graph::{Graph, Program, ResourceSpec};
-use quorate_resources::kind::primary;
-use quorate_resources::kind::puppet::PUPPET;
+use quorate_engine::graph::{Graph, Program, ResourceSpec};
+use quorate_kinds::kind::primary;
+use quorate_kinds::names::PUPPET;
 use quorate_template::matching::{ThisHost, is_among};
 
 /// An export with `while`.

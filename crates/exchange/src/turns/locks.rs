@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::gate::backends::Backends;
 use quorate_base::ident::ResourceId;
 use quorate_base::secrets;
-use quorate_resources::graph::{Graph, Vertex};
-use quorate_resources::kind::puppet::PUPPET;
-use quorate_resources::kind::{GraphView as _, primary, restart_lock};
+use quorate_engine::graph::Graph;
+use quorate_kinds::kind::{GraphView as _, Vertex, primary, restart_lock};
+use quorate_kinds::names::PUPPET;
 
 /// The terms under which the hosts of a service take turns.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -14,16 +14,15 @@ use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::secrets;
 use quorate_base::spec::Value;
 use quorate_base::spec::rule::duration;
+use quorate_engine::graph::Graph;
+use quorate_engine::scheduler::Engine;
 use quorate_exchange::gate::backends::Backends;
 use quorate_exchange::turns::{Neighbours, ServiceLock, of_kind, service_locks};
-use quorate_resources::engine::{Engine, State};
-use quorate_resources::graph::{Graph, Origin, Vertex};
-use quorate_resources::kind::ledger::UNDO;
-use quorate_resources::kind::puppet::PUPPET;
-use quorate_resources::kind::restart_lock::{self, is_term};
-use quorate_resources::kind::{
-    gives_access, primary, private, probe_fall, probe_timeout, str_field,
-};
+use quorate_kinds::builtin::probe::{probe_fall, probe_timeout};
+use quorate_kinds::kind::restart_lock::{self, is_term};
+use quorate_kinds::kind::{Origin, Vertex, gives_access, primary, private, str_field};
+use quorate_kinds::names::{PUPPET, UNDO};
+use quorate_protocol::status::State;
 
 /// The number of hex digits in a digest. It only has to tell a few versions apart.
 const DIGEST_DIGITS: usize = 16;

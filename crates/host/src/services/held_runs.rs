@@ -14,11 +14,11 @@ use std::sync::Arc;
 
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
-use quorate_resources::engine::{Engine, Event, Past, RunId, State, VertexId};
-use quorate_resources::graph::{Graph, Origin};
-use quorate_resources::kind::ledger::UNDO;
-use quorate_resources::kind::{Outcome, gives_access};
-use quorate_resources::kind::{ProtectedServices, RunReport};
+use quorate_engine::graph::Graph;
+use quorate_engine::scheduler::{Engine, Event, Past, RunId, VertexId};
+use quorate_kinds::kind::{Origin, Outcome, ProtectedServices, RunReport, gives_access};
+use quorate_kinds::names::UNDO;
+use quorate_protocol::status::State;
 
 const INTERRUPTED: &str = "this command was interrupted, or has failed under an earlier agent; \
                            check its result, then repeat it with `quorate retry`";

@@ -47,14 +47,15 @@ use self::view::HostView;
 pub use self::view::{CheckHealth, HostSurroundings};
 use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::spec::Fields;
+use quorate_engine::graph::Graph;
+use quorate_engine::scheduler::Engine;
 use quorate_exchange::exchange::Address;
 use quorate_exchange::exchange::collector::KeptTemplates;
 use quorate_exchange::gate::backends::Backends;
 use quorate_exchange::gate::collectors::Collectors;
 use quorate_exchange::locks::Names;
 use quorate_exchange::turns::TurnReport;
-use quorate_resources::engine::{Engine, State};
-use quorate_resources::graph::Graph;
+use quorate_protocol::status::State;
 
 /// The probes that a monitor checks with other fields than the graph has, or not at all.
 pub type RecordedProbes = BTreeMap<ResourceId, Option<Fields>>;

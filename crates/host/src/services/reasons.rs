@@ -7,10 +7,10 @@ use super::turn_wait::TurnWait;
 use super::view::RunState;
 use super::{CheckHealth, HostServices, HostSurroundings, Subject};
 use quorate_base::ident::ResourceId;
+use quorate_engine::scheduler::Engine;
 use quorate_exchange::questions::DrainState;
+use quorate_kinds::kind::str_field;
 use quorate_protocol::verdict::{WaitCause, WaitReason};
-use quorate_resources::engine::Engine;
-use quorate_resources::kind::str_field;
 
 impl HostServices {
     /// How far an interruption has got. `None` unless it is under way.

@@ -24,7 +24,7 @@ use quorate_exchange::exchange::collector::KeptTemplates;
 use quorate_exchange::gate::backends::{Backend, Backends};
 use quorate_exchange::locks::{ServiceChange, ServiceStanding};
 use quorate_exchange::turns::ServiceReport;
-use quorate_resources::kind::ledger::UNDO;
+use quorate_kinds::names::UNDO;
 
 /// How far the host has got with the wanted definitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

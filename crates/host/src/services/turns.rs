@@ -42,13 +42,14 @@ use super::turn_wait::TurnWait;
 use super::view::{HostSurroundings, HostView};
 use quorate_base::ident::{HostName, ResourceId, listed};
 use quorate_base::secrets;
+use quorate_engine::graph::Graph;
+use quorate_engine::scheduler::Engine;
 use quorate_exchange::exchange::Address;
 use quorate_exchange::exchange::collector::KeptTemplates;
 use quorate_exchange::gate::backends::Backends;
 use quorate_exchange::locks::{HostStanding, Names, ServiceStanding, Wait, mention};
 use quorate_exchange::turns::TurnReport;
-use quorate_resources::engine::{Engine, State};
-use quorate_resources::graph::Graph;
+use quorate_protocol::status::State;
 
 /// How many other hosts a report names. Every waiting deploy reads all reports.
 const NEEDED_HOSTS_MAX: usize = 8;

@@ -6,9 +6,10 @@ use std::collections::BTreeSet;
 use super::held_runs::HeldRuns;
 use super::locker::Locker;
 use quorate_base::ident::{HostName, ResourceId};
+use quorate_engine::scheduler::Engine;
 use quorate_exchange::exchange::Address;
 use quorate_exchange::gate::lists::SharedList;
-use quorate_resources::engine::{Engine, State};
+use quorate_protocol::status::State;
 
 /// How far the engine has got with a resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -10,6 +10,7 @@ use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::spec::{Fields, Value};
 use quorate_base::store::follow::FollowEvent;
 use quorate_base::store::{Batch, LeaseId, StoreError};
+use quorate_engine::scheduler::{Command, Engine, Event, Options, RunId, Timestamp, VertexId};
 use quorate_exchange::exchange::Address;
 use quorate_exchange::exchange::collector::KeptTemplates;
 use quorate_exchange::exchange::convergence::{ConvergenceRecord, DeployStatus};
@@ -19,21 +20,18 @@ use quorate_host::services::{
     CheckHealth, EndedRun, HostServices, HostSurroundings, LockEvent, LockRequest, Offer, RunFate,
     RunTerms, ServiceEffect, Subject,
 };
+use quorate_kinds::kind::health::Tally;
+use quorate_kinds::kind::{GraphView as _, Outcome, RunReport, Vertex, str_field};
+use quorate_kinds::names::UNDO;
+use quorate_protocol::status::State;
 use quorate_protocol::verdict::WaitReason;
-use quorate_resources::engine::{
-    Command, Engine, Event, Options, RunId, State, Timestamp, VertexId,
-};
-use quorate_resources::graph::Vertex;
-use quorate_resources::kind::health::{Health, Tally};
-use quorate_resources::kind::ledger::UNDO;
-use quorate_resources::kind::{GraphView as _, Outcome, RunReport, str_field};
 
-use super::Cluster;
 use super::deploys::HostDeploy;
 use super::judge::Deed;
 use super::machine::Machine;
-use super::old_agent;
 use super::site::{self, PROBE_TIMEOUT, Quality, Version};
+use super::{Cluster, old_agent};
+use quorate_kinds::kind::health::Health;
 
 const FALL: u32 = 2;
 const RISE: u32 = 2;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use dice::Dice;
 use quorate_base::ident::HostName;
+use quorate_engine::graph::{Collected, Program};
 use quorate_exchange::deploy::progress::KnownHost;
 use quorate_exchange::exchange::Address;
 use quorate_exchange::exchange::acks::Absence;
@@ -14,8 +15,7 @@ use quorate_exchange::exchange::collector::{Collector, Input};
 use quorate_exchange::exchange::convergence::{ConvergenceRecord, Pause};
 use quorate_exchange::gate::collectors::{Collectors, Standing};
 use quorate_exchange::gate::lists::shared_lists;
-use quorate_resources::graph::{Collected, Program};
-use quorate_resources::kind::str_field;
+use quorate_kinds::kind::str_field;
 use quorate_template::matching::ThisHost;
 
 use super::site::Shape;

@@ -11,11 +11,11 @@ use std::sync::Arc;
 use dice::Dice;
 use quorate_base::ident::HostName;
 use quorate_base::spec::{Fields, HostSelector, Value};
+use quorate_engine::graph::{Graph, Program};
 use quorate_exchange::desired::{Input, Overrides, Planner};
 use quorate_exchange::exchange::collector::{KeptTemplates, KnownExports};
 use quorate_exchange::exchange::{Address, Content, Export};
 use quorate_exchange::gate::backends::{self, Backends};
-use quorate_resources::graph::{Graph, Program};
 use quorate_template::matching::ThisHost;
 
 /// In seconds.

@@ -19,8 +19,9 @@ use quorate_base::diag::{Diagnostic, Span};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::rule::Reference;
 use quorate_base::spec::{Retry, Value};
-use quorate_resources::graph::{EdgeSpec, Program, ResourceSpec};
-use quorate_resources::kind::{self, restart_lock};
+use quorate_engine::graph::{EdgeSpec, Program, ResourceSpec};
+use quorate_kinds::builtin;
+use quorate_kinds::kind::restart_lock;
 use quorate_template::{FullRule, Work};
 
 /// How many collect rules a host can have. Each export is compared with each rule.
@@ -657,9 +658,9 @@ impl<'w> Assembler<'w> {
             shadowed(&program.collect, &mut sink);
             readers::check(walk, &program, &mut sink);
             super::gathered_files::check(&program, &mut sink);
-            let shared = match passed.take().filter(|last| last.covers(kind::all(), &program)) {
+            let shared = match passed.take().filter(|last| last.covers(builtin::all(), &program)) {
                 Some(last) => last.shared,
-                None => checks::between(kind::all(), &program, &mut sink),
+                None => checks::between(builtin::all(), &program, &mut sink),
             };
             *passed = sink.found.is_empty().then(|| Passed { program: program.clone(), shared });
         }

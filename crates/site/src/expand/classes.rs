@@ -16,8 +16,9 @@ use crate::yaml::tree::node::{Entry, Node};
 use crate::yaml::{expect, scalar};
 use quorate_base::diag::{Diagnostic, Span};
 use quorate_base::spec::rule::Terms;
-use quorate_resources::graph::{ResourceSpec, catalog};
-use quorate_resources::kind::puppet::{KIND, PUPPET};
+use quorate_engine::graph::{ResourceSpec, catalog};
+use quorate_kinds::builtin::puppet::KIND;
+use quorate_kinds::names::PUPPET;
 use quorate_template::{Value, Work};
 
 /// The directory with the node blocks.

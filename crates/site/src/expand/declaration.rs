@@ -23,8 +23,9 @@ use crate::yaml::tree::node::{Data, Entry, Node};
 use crate::yaml::{expect, habits, scalar as yaml_scalar, traps};
 use quorate_base::diag::{Diagnostic, Span};
 use quorate_base::spec::UndoWhen;
-use quorate_resources::kind::puppet::PUPPET;
-use quorate_resources::kind::{self, Kind};
+use quorate_kinds::builtin;
+use quorate_kinds::kind::{self, Kind};
+use quorate_kinds::names::PUPPET;
 use quorate_template::{Origin, Read, Scope, Value};
 
 /// The keys of the use of a role, besides those of every declaration.
@@ -186,7 +187,7 @@ impl Reader<'_> {
 
     /// Compiles the resources of one kind.
     pub(super) fn resources(&mut self, entry: &Entry, all: &mut Vec<Declaration>) {
-        let kind = expect::kind_with_list(kind::all(), entry, &mut self.sink);
+        let kind = expect::kind_with_list(builtin::all(), entry, &mut self.sink);
         let (Some(kind), Data::List(items)) = (kind, &entry.value.data) else { return };
         all.reserve(items.len());
         for item in items {
@@ -410,7 +411,7 @@ impl Reader<'_> {
         if let (Body::Open(open), true) = (&declaration.body, self.sink.mark() == before)
             && let Some(literal) = fill::literal_rule(&open.form)
         {
-            rule::read(kind::all(), at, &literal, &mut self.sink);
+            rule::read(builtin::all(), at, &literal, &mut self.sink);
         }
         Some(declaration)
     }
@@ -444,7 +445,7 @@ impl Reader<'_> {
             self.puppet.is_used = true;
             return kind::find(text);
         }
-        expect::kind(kind::all(), "", text, first.span, &mut self.sink)
+        expect::kind(builtin::all(), "", text, first.span, &mut self.sink)
     }
 
     fn rule_key(

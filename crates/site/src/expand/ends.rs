@@ -15,7 +15,7 @@ use crate::yaml::findings::Findings;
 use crate::yaml::{expect, habits};
 use quorate_base::diag::{Diagnostic, Span, nearest};
 use quorate_base::ident::ResourceId;
-use quorate_resources::kind;
+use quorate_kinds::builtin;
 use quorate_template::{Bound, Value, Wanted, Work};
 
 /// The kind under which the index lists the names of rules.
@@ -271,7 +271,7 @@ impl Index {
         here: impl Iterator<Item = &'i ResourceId>,
         sink: &mut Findings,
     ) {
-        if id.kind() != RULE && expect::kind(kind::all(), "", id.kind(), span, sink).is_none() {
+        if id.kind() != RULE && expect::kind(builtin::all(), "", id.kind(), span, sink).is_none() {
             let name = id.name().trim_matches(['\'', '"']);
             if let Some(kind) = habits::meant_kind(id.kind()) {
                 sink.advise(&format!("did you mean {kind}[{name}]?"));

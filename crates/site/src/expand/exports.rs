@@ -5,18 +5,17 @@
 
 use std::rc::Rc;
 
-use super::Source;
 use super::declaration::own;
-use super::fill;
 use super::form::{entry, has_templates, node, scalar};
 use super::read::{Reader, find};
+use super::{Source, fill};
 use crate::mcl;
 use crate::yaml::findings::Findings;
 use crate::yaml::program::export;
 use crate::yaml::program::resource::MARK;
 use crate::yaml::tree::node::{Data, Entry, Node};
 use quorate_base::diag::{Diagnostic, Span};
-use quorate_resources::kind::{self, Kind};
+use quorate_kinds::kind::{self, Kind};
 
 impl Source {
     /// The errors that each host would report for an export, if it got that resource.

@@ -31,8 +31,10 @@ use crate::yaml::{habits, traps};
 use quorate_base::diag::{Diagnostic, Sources, Span, without_details};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
-use quorate_resources::graph::{Built, EdgeSpec, ResourceSpec};
-use quorate_resources::kind::{self, FieldType, Kind, private};
+use quorate_engine::graph::{Built, EdgeSpec, ResourceSpec};
+use quorate_kinds::builtin;
+use quorate_kinds::builtin::value;
+use quorate_kinds::kind::{self, FieldType, Kind, private};
 use quorate_template::{Bindings, Dialect, FullRule, Template, Value, Wanted, Work, matching};
 
 /// How many resources a host can have. A loop can have as many items.
@@ -151,7 +153,7 @@ pub(super) fn read_resource(
     sink: &mut Findings,
 ) -> Option<(ResourceSpec, bool)> {
     let (mut specs, mut shelf) = (Vec::with_capacity(1), ReadSoFar::usual(kind));
-    resource::read(kind::all(), kind, item, &mut specs, &mut shelf, sink);
+    resource::read(builtin::all(), kind, item, &mut specs, &mut shelf, sink);
     let mut spec = specs.pop()?;
     if let Some(state) = kind::str_field(&spec.fields, "state").and_then(|it| own_state(kind, it)) {
         spec.fields.insert("state", quorate_base::spec::Value::Str(state.to_owned()));
@@ -655,8 +657,8 @@ impl<'a> Filler<'a> {
         let (mut spec, is_damaged) = spec?;
         let Context { source, role, is_preview, .. } = self.context;
         let is_damaged = is_damaged || has_failed;
-        if !self.taint.secrets.is_empty() && kind.name() == kind::value::VALUE {
-            kind::value::mark_secret(kind, &mut spec.fields);
+        if !self.taint.secrets.is_empty() && kind.name() == value::VALUE {
+            value::mark_secret(kind, &mut spec.fields);
         } else if self.has_private_content(kind.name(), Consumer::Resource) {
             private::mark(kind.name(), &mut spec.fields);
         }
@@ -697,14 +699,14 @@ impl<'a> Filler<'a> {
     fn edge(&mut self, open: &Open) -> Option<EdgeSpec> {
         let filled = self.node(&open.form).filter(|_| self.sink.errors == 0)?;
         let (list, mut all) = (node(filled.span, Data::List(vec![Rc::new(filled)])), Vec::new());
-        edges::read(kind::all(), &ReadSoFar::default(), &list, &mut all, &mut self.sink);
+        edges::read(builtin::all(), &ReadSoFar::default(), &list, &mut all, &mut self.sink);
         all.pop()
     }
 
     fn rule(&mut self, at: usize, open: &Open) -> Option<FullRule> {
         let filled = self.node(&open.form).filter(|_| self.sink.errors == 0)?;
         let mut read = Findings::expanded();
-        let found = rule::read(kind::all(), at, &filled, &mut read);
+        let found = rule::read(builtin::all(), at, &filled, &mut read);
         self.add_about_fields(read.found.into_iter(), open);
         let mut rule = found?;
         self.bindings.is_hidden = !self.taint.is_empty();

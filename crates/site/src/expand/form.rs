@@ -11,9 +11,8 @@ use super::template_choice::TemplateChoice;
 use crate::yaml::tree::node::{Data, Entry, Key, Node, Weight};
 use quorate_base::diag::{Diagnostic, Sources, Span};
 use quorate_base::facts;
-use quorate_resources::kind::private;
-use quorate_resources::kind::value::VALUE;
-use quorate_resources::kind::{FieldDef, FieldType, Kind};
+use quorate_kinds::builtin::value::VALUE;
+use quorate_kinds::kind::{FieldDef, FieldType, Kind, private};
 use quorate_template::{
     AtLine, CompileError, Declared, Dialect, Dict, Origin, RAW, Read, Scope, SiteTemplate, Texts,
     Value, Wanted, is_template,

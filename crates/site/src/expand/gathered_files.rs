@@ -8,8 +8,8 @@ use crate::yaml::findings::Findings;
 use quorate_base::diag::{Diagnostic, Span};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
-use quorate_resources::graph::Program;
-use quorate_resources::kind;
+use quorate_engine::graph::Program;
+use quorate_kinds::kind;
 use quorate_template::FullRule;
 
 /// The kinds that write a file, or a part of one.

@@ -76,8 +76,7 @@ pub use self::declaration::USE_KEYS;
 pub use self::evaluate::without_stamps;
 pub use self::explain::{ResourceStory, Step, Story, VariableStory};
 pub(crate) use self::fill::ansible_states;
-pub use self::read::role_of_path;
-pub use self::read::{ROLE_KEYS, SITE_KEYS};
+pub use self::read::{ROLE_KEYS, SITE_KEYS, role_of_path};
 pub use self::reuse::CompiledRoles;
 pub use self::samples::{ExportOutline, SampleHosts};
 pub use self::secret_map::{outline_of_secret, values_of_secret};
@@ -89,7 +88,7 @@ use quorate_base::facts::Facts;
 use quorate_base::ident::ResourceId;
 pub use quorate_base::secrets::age::SECRET_BYTES_MAX;
 use quorate_base::spec::Value;
-use quorate_resources::graph::Program;
+use quorate_engine::graph::Program;
 use quorate_template::Dialect;
 use quorate_template::matching::ThisHost;
 

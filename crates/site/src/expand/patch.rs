@@ -10,8 +10,8 @@ use super::walk::Walk;
 use super::{Expansion, OUTPUT};
 use crate::yaml::program::checks::Passed;
 use quorate_base::ident::ResourceId;
-use quorate_resources::graph::{Program, ResourceSpec};
-use quorate_resources::kind;
+use quorate_engine::graph::{Program, ResourceSpec};
+use quorate_kinds::builtin;
 
 /// An expansion, and the results of the declarations that it was made of.
 pub(super) struct Assembled {
@@ -125,7 +125,7 @@ fn can_replace(old: &ResourceSpec, new: &ResourceSpec, passed: &Passed) -> bool 
         && old.span == new.span
         && !old.is_stand_in()
         && !new.is_stand_in()
-        && passed.is_alike(kind::all(), old, new)
+        && passed.is_alike(builtin::all(), old, new)
 }
 
 fn positions(results: &[Arc<Expanded>], program: &Program) -> HashMap<ResourceId, usize> {

@@ -6,8 +6,8 @@ use super::evaluate::Taint;
 use quorate_base::diag::{Diagnostic, Span};
 use quorate_base::ident::HostName;
 use quorate_base::spec::{HostSelector, Terms};
-use quorate_resources::graph::ResourceSpec;
-use quorate_resources::kind::Kind;
+use quorate_engine::graph::ResourceSpec;
+use quorate_kinds::kind::Kind;
 
 /// Whether an export has the resource's own value of a field.
 pub(super) fn is_published(terms: &Terms, field: &str) -> bool {

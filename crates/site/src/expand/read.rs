@@ -20,7 +20,7 @@ use crate::yaml::{self, TEXT_BYTES_MAX, expect, habits, scalar};
 use quorate_base::diag::{self, Diagnostic, Sources, Span};
 use quorate_base::facts::NEWEST_LANGUAGE;
 use quorate_base::spec::UndoWhen;
-use quorate_resources::kind::file::clean;
+use quorate_machine::path::clean;
 use quorate_template::{Dialect, Includes, Value, known};
 
 /// The keys of the graph file of a site, besides `puppet`, `assert` and those for undoing.

@@ -16,9 +16,9 @@ use crate::yaml::findings::Findings;
 use quorate_base::diag::{Diagnostic, Span};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::HostSelector;
-use quorate_resources::graph::{Program, ResourceSpec};
-use quorate_resources::kind::{self, private};
-use quorate_resources::ledger;
+use quorate_engine::graph::{Program, ResourceSpec};
+use quorate_kinds::builtin::value;
+use quorate_kinds::kind::{self, private};
 
 const FILE: &str = "file";
 
@@ -70,7 +70,7 @@ pub(super) fn check(walk: &Walk<'_>, program: &Program, sink: &mut Findings) {
         return;
     }
 
-    let is_sender = |spec: &&ResourceSpec| matches!(spec.id.kind(), OUTPUT | kind::value::VALUE);
+    let is_sender = |spec: &&ResourceSpec| matches!(spec.id.kind(), OUTPUT | value::VALUE);
     let senders = program.resources.iter().filter(is_sender).filter(|spec| !is_hidden(spec));
     let senders = senders.map(|spec| (&spec.id, spec)).collect();
     let search = Search { program, inputs, senders, files: OnceCell::new() };
@@ -123,7 +123,7 @@ impl Permissions {
 impl<'p> Search<'p> {
     fn check_file(&self, spec: &'p ResourceSpec) -> Option<Diagnostic> {
         let writes_file = matches!(spec.id.kind(), FILE | "line" | "setting");
-        if !writes_file || is_hidden(spec) || ledger::removes(&spec.fields) {
+        if !writes_file || is_hidden(spec) || kind::removes(&spec.fields) {
             return None;
         }
         let origin = self.origin(spec, private::content_field(spec.id.kind())?)?;

@@ -5,7 +5,7 @@ use super::read::{Reader, find};
 use crate::yaml::traps;
 use crate::yaml::tree::node::{Data, Entry, Node};
 use quorate_base::diag::{Diagnostic, Span};
-use quorate_resources::kind::file::clean;
+use quorate_machine::path::clean;
 use quorate_template::is_template;
 
 impl Reader<'_> {

@@ -9,7 +9,7 @@ use super::form::{Form, Purpose, Shape, Usage};
 use super::read::Reader;
 use crate::yaml::tree::node::Node;
 use quorate_base::diag::{Diagnostic, nearest};
-use quorate_resources::kind::file::clean;
+use quorate_machine::path::clean;
 use quorate_template::Origin;
 
 /// How many directories deep the search for the files goes. A link may form a cycle.

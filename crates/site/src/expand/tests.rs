@@ -124,7 +124,7 @@ fn program_of(source: &Source, host: Host<'_>) -> Arc<Program> {
     let expansion = source.for_host(host, &mut Memo::default());
     let report = source.sources().render(&expansion.findings, false);
     assert!(!expansion.findings.iter().any(Diagnostic::is_error), "{report}");
-    quorate_resources::graph::compile(expansion.program.as_ref().unwrap(), &[]).unwrap();
+    quorate_engine::graph::compile(expansion.program.as_ref().unwrap(), &[]).unwrap();
     expansion.program.unwrap()
 }
 
@@ -139,15 +139,14 @@ fn ids(program: &Program) -> Vec<String> {
 
 /// The edges, sorted. `~>` sends a refresh.
 fn edges(program: &Program) -> Vec<String> {
-    let graph = quorate_resources::graph::compile(program, &[]).unwrap().graph;
+    let graph = quorate_engine::graph::compile(program, &[]).unwrap().graph;
     let declared = graph
         .edges
         .iter()
-        .filter(|(_, it)| it.origin == quorate_resources::graph::EdgeOrigin::Declared);
-    let line =
-        |((from, to), edge): (&(ResourceId, ResourceId), &quorate_resources::graph::Edge)| {
-            format!("{} {} {}", from.name(), if edge.notify { "~>" } else { "->" }, to.name())
-        };
+        .filter(|(_, it)| it.origin == quorate_engine::graph::EdgeOrigin::Declared);
+    let line = |((from, to), edge): (&(ResourceId, ResourceId), &quorate_engine::graph::Edge)| {
+        format!("{} {} {}", from.name(), if edge.notify { "~>" } else { "->" }, to.name())
+    };
     declared.map(line).collect()
 }
 
@@ -213,7 +212,7 @@ fn plain_resources_mean_the_same_in_a_site() {
         let host = Machine::new("h1");
         let graph = |program: &Program| {
             let graph =
-                quorate_resources::graph::compile(&program.on_host(&host.me), &[]).unwrap().graph;
+                quorate_engine::graph::compile(&program.on_host(&host.me), &[]).unwrap().graph;
             (graph.vertices, graph.edges)
         };
         assert_eq!(graph(&program_of(&source, host.preview())), graph(&old), "{}", path.display());

@@ -16,7 +16,7 @@ use crate::yaml::{expect, scalar};
 use quorate_base::diag::Diagnostic;
 use quorate_base::spec::rule::Gone;
 use quorate_base::spec::{UndoPolicy, UndoTerms, UndoWhen};
-use quorate_resources::kind;
+use quorate_kinds::{builtin, kind};
 use quorate_template::{FullRule, Value};
 
 pub(super) const GONE: &str = "gone";
@@ -103,7 +103,7 @@ impl Reader<'_> {
             Ok(Target::Role(role, None)) => Some(format!("role:{role}")),
             Ok(Target::Role(role, Some(name))) => Some(format!("role:{role}/{name}")),
             Ok(Target::Resource(id)) => {
-                expect::kind(kind::all(), "", id.kind(), item.span, &mut self.sink)?;
+                expect::kind(builtin::all(), "", id.kind(), item.span, &mut self.sink)?;
                 Some(id.to_string())
             }
             _ => {
@@ -176,7 +176,7 @@ pub(super) fn policy(walk: &Walk<'_>) -> UndoPolicy {
         };
         // Each new export would make a gathered command another one, and run its `undocmd`.
         let kind = gather.id.kind();
-        let has_undo = kind != "exec" && kind::ledger::of(kind).is_some();
+        let has_undo = kind != "exec" && kind::find_undo(kind).is_some();
         if has_undo && when != UndoWhen::Never && !policy.resources.contains_key(&gather.id) {
             let when = if is_undone { UndoWhen::Gone } else { UndoWhen::RolledBack };
             policy.resources.insert(gather.id.clone(), UndoTerms { when, roles: roles.clone() });

@@ -18,8 +18,8 @@ use quorate_base::diag::{self, Diagnostic, Span};
 use quorate_base::ident::ResourceId;
 use quorate_base::secrets::age::SecretFlaw;
 use quorate_base::spec::UndoPolicy;
-use quorate_resources::graph::{PackageOrder, ResourceSpec};
-use quorate_resources::kind::private;
+use quorate_engine::graph::{PackageOrder, ResourceSpec};
+use quorate_kinds::kind::private;
 use quorate_template::{Dialect, Value, Work};
 
 /// The results of the last expansion. Use a memo with one [`Source`] only. Hosts can share it, and

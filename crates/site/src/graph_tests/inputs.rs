@@ -17,7 +17,7 @@ fn located(resources: &str) -> Result<Vec<String>, Vec<String>> {
     if !found.is_empty() {
         return Err(found);
     }
-    let compiled = quorate_resources::graph::compile(&program, &[]).unwrap();
+    let compiled = quorate_engine::graph::compile(&program, &[]).unwrap();
     let fields = compiled.graph.vertices.into_values().flat_map(|one| one.fields.clone());
     let paths = fields.filter(|(name, _)| name != "path" && name != "recurse");
     Ok(paths.map(|(name, value)| format!("{name}: {value:?}")).collect())

@@ -1,4 +1,4 @@
-//! Tests of `quorate-resources` that write their graphs in YAML.
+//! Tests of `quorate-engine` that write their graphs in YAML.
 
 mod braces;
 mod inputs;

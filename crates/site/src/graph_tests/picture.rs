@@ -1,8 +1,8 @@
 //! Tests each output format with a graph that uses all features.
 
 use crate::yaml;
-use quorate_resources::graph;
-use quorate_resources::picture::*;
+use quorate_engine::graph;
+use quorate_engine::picture::*;
 
 const SITE: &str = "\
 graph: site

@@ -1,6 +1,6 @@
 //! Tests the automatic edges between packages, files, services and outputs.
 
-use quorate_resources::graph::compile;
+use quorate_engine::graph::compile;
 
 /// The edges of a graph with these resources. `~>` marks a refresh.
 fn edges(resources: &str, declared: &str) -> Vec<String> {

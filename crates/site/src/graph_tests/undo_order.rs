@@ -6,14 +6,15 @@ use std::sync::Arc;
 
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{UndoPolicy, UndoTerms, UndoWhen};
-use quorate_resources::graph::Graph;
-use quorate_resources::kind::ledger::{
-    self, Basis, Deploy, Entries, Entry, Fate, Ledger, Owner, Part, UNDO,
+use quorate_engine::graph::Graph;
+use quorate_engine::undo::{
+    Arrangement, Conditions, InSource, Inputs, Owners, Plan, Progress, SiteQueries, Undoer, Work,
+    arrange,
 };
-use quorate_resources::undo::{
-    Arrangement, Conditions, History, InSource, Inputs, Owners, Plan, Progress, SiteQueries,
-    Undoer, Work, arrange,
-};
+use quorate_kinds::kind;
+use quorate_kinds::ledger::history::History;
+use quorate_kinds::ledger::{Basis, Deploy, Entries, Entry, Fate, Ledger, Owner, Part};
+use quorate_kinds::names::UNDO;
 
 /// The step that undoes a resource.
 fn id_of(resource: &str) -> ResourceId {
@@ -56,7 +57,7 @@ fn owners(site: &str) -> Owners {
     let text = format!("graph: g\nresources: {{{resources}}}\nedges: [{}]", edges.join(", "));
     let (program, findings) = crate::yaml::parse(&text);
     let program = program.unwrap_or_else(|| panic!("{text}: {findings:?}"));
-    let graph = quorate_resources::graph::compile(&program, &[]).unwrap().graph;
+    let graph = quorate_engine::graph::compile(&program, &[]).unwrap().graph;
     let mut policy = UndoPolicy::default();
     for id in graph.vertices.keys() {
         // The name `r-a` puts a resource into the role `r`.
@@ -85,7 +86,7 @@ impl Change {
     fn ledger(&self, old: &Owners) -> Entries {
         let mut entries = Entries::new();
         for vertex in old.graph.vertices.values() {
-            let Some(undo) = ledger::of(vertex.id.kind()) else { continue };
+            let Some(undo) = kind::find_undo(vertex.id.kind()) else { continue };
             let is_older = self.older.contains(&vertex.id.name());
             for claim in undo.claims(&vertex.id, &vertex.fields) {
                 let is_edit = vertex.resource.adds_to().is_some();
@@ -332,7 +333,7 @@ fn undocmd_waits_for_its_role_unless_it_names_the_same() {
 
 #[test]
 fn failure_from_before_the_change_delays_nothing() {
-    let failing = quorate_resources::undo::failing(
+    let failing = quorate_engine::undo::failing(
         owners("exec: [{name: e}]").graph.vertices.values().map(|it| &**it),
     );
     for (new, claim) in [

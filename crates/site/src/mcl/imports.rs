@@ -9,7 +9,7 @@ use super::syntax::{BlockId, Body, File, Import, Statement, Tree};
 use super::{LEVELS_MAX, functions, parse};
 use crate::yaml::findings::Findings;
 use quorate_base::diag::{Diagnostic, Span, suggest};
-use quorate_resources::kind::file::clean;
+use quorate_machine::path::clean;
 
 /// The file that describes a module.
 pub const METADATA: &str = "metadata.yaml";

@@ -6,7 +6,7 @@ use super::Data;
 use super::syntax::{Key, Type};
 use crate::yaml::program::unsupported;
 use quorate_base::diag::{Diagnostic, Span, suggest};
-use quorate_resources::kind::{FieldType, Kind};
+use quorate_kinds::kind::{FieldType, Kind};
 
 /// The fields of the kind `test` that mcl calls otherwise.
 const OF_TEST: [(&str, &str); 6] = [

@@ -10,7 +10,7 @@ use super::program::unsupported;
 use super::tree::node::{Data, Entry, Node};
 use super::{habits, scalar};
 use quorate_base::diag::{Diagnostic, Span, suggest};
-use quorate_resources::kind::{FieldDef, Kind};
+use quorate_kinds::kind::{FieldDef, Kind};
 
 /// The entries of a map. For any other node, reports the error `{subject} must be a map {shape}`.
 /// Example: "a graph file must be a map with `graph: NAME`".
@@ -56,7 +56,7 @@ pub(crate) fn resource<'a>(
     let subject = format_args!("a resource of kind `{}`", kind.name());
     let entries = map(item, &subject, "with a `name`", sink);
     if entries.is_none() {
-        sink.advise(&format!("write `- name: NAME`; {}", habits::REPEAT));
+        sink.advise(&format!("write `- name: NAME`; {}", quorate_kinds::kind::REPEAT));
     }
     entries
 }

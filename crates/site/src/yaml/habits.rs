@@ -3,8 +3,8 @@
 
 use super::program::{export, meta, resource};
 use crate::expand::SITE_KEYS;
-pub(crate) use quorate_resources::kind::REPEAT;
-use quorate_resources::kind::{self, Kind};
+use quorate_kinds::builtin;
+use quorate_kinds::kind::{Kind, REPEAT};
 
 type Table = &'static [(&'static str, &'static str)];
 
@@ -118,7 +118,7 @@ fn stems(typed: &str) -> impl Iterator<Item = &str> {
 
 /// The kind that a word such as `Service`, `files` or `ansible.builtin.apt` stands for.
 pub(crate) fn meant_kind(typed: &str) -> Option<String> {
-    let kinds = || kind::all().iter();
+    let kinds = || builtin::all().iter();
     let own = kinds().find(|kind| stems(typed).any(|stem| has(kind.name(), stem)));
     let other = || stems(typed).find_map(|stem| kinds().find(|kind| has(kind.other_names, stem)));
     own.or_else(other).map(|kind| kind.name().to_owned())
@@ -142,7 +142,7 @@ pub(crate) fn for_misplaced_kind(key: &str, is_list: bool) -> Option<String> {
         return Some("move it to the top level of the file, without indentation".to_owned());
     }
 
-    let mut fields = kind::all().iter().flat_map(|kind| kind.fields());
+    let mut fields = builtin::all().iter().flat_map(|kind| kind.fields());
     let is_field = !is_list && fields.any(|field| field.name == key);
     (is_field || is_common_key(key))
         .then(|| format!("`{key}` belongs to a resource; indent it as far as that one's `name`"))
@@ -230,10 +230,11 @@ pub(crate) fn for_type(field: &str) -> Option<&'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use quorate_kinds::builtin;
 
     #[test]
     fn no_hint_is_for_a_field_that_exists() {
-        for kind in kind::all() {
+        for kind in builtin::all() {
             for (keys, _) in kind.foreign_fields {
                 let exists = kind.fields().iter().any(|field| has(keys, field.name));
                 assert!(!exists, "{}: {keys}", kind.name());

@@ -6,8 +6,9 @@
 use std::rc::Rc;
 
 use quorate_base::diag::{self, Diagnostic};
-use quorate_resources::graph::Program;
-use quorate_resources::kind::{self, Kind};
+use quorate_engine::graph::Program;
+use quorate_kinds::builtin;
+use quorate_kinds::kind::Kind;
 use quorate_template::CollectRule;
 
 pub(crate) mod expect;
@@ -17,7 +18,7 @@ mod notation;
 pub(crate) mod program;
 pub mod rules;
 pub(crate) mod scalar;
-mod schema;
+pub mod schema;
 pub(crate) mod traps;
 pub(crate) mod tree;
 
@@ -37,7 +38,7 @@ pub const TEXT_BYTES_MAX: usize = 32 << 20;
 ///
 /// A file that starts with `language` is an error here. [`crate::expand`] reads such files.
 pub fn parse(text: &str) -> (Option<Program>, Vec<Diagnostic>) {
-    parse_with(kind::all(), text)
+    parse_with(builtin::all(), text)
 }
 
 /// Parses a text to its tree, with the same messages about the syntax as [`parse`].
@@ -58,7 +59,7 @@ pub fn parse_with(kinds: &[&Kind], text: &str) -> (Option<Program>, Vec<Diagnost
 
 /// Like [`parse`], but a part of a template that can only fail is an error, not a warning.
 pub fn parse_strictly(text: &str) -> (Option<Program>, Vec<Diagnostic>) {
-    read_with(kind::all(), text, &mut Findings::strict())
+    read_with(builtin::all(), text, &mut Findings::strict())
 }
 
 fn read_with(
@@ -93,7 +94,7 @@ pub fn rules_strictly(text: &str) -> (Option<Vec<CollectRule>>, Vec<Diagnostic>)
 
 fn read_rules(text: &str, mut sink: Findings) -> (Option<Vec<CollectRule>>, Vec<Diagnostic>) {
     let rules = tree::parser::document(text, &mut sink)
-        .map(|root| rules::side(kind::all(), &root, &mut sink));
+        .map(|root| rules::side(builtin::all(), &root, &mut sink));
     let Findings { mut found, errors, .. } = sink;
     found.iter_mut().for_each(Diagnostic::tolerate);
     diag::sort(&mut found);

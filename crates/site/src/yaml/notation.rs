@@ -10,7 +10,7 @@ use super::tree::node::{Data, Node};
 use super::{expect, scalar};
 use quorate_base::duration::{self, DurationError};
 use quorate_base::spec::Value;
-use quorate_resources::kind::{FieldDef, FieldType, Notation};
+use quorate_kinds::kind::{FieldDef, FieldType, Notation};
 
 /// What a bare number counts.
 #[derive(Clone, Copy)]

@@ -11,7 +11,7 @@ use super::{habits, notation};
 use crate::yaml::findings::Findings;
 use quorate_base::diag::Diagnostic;
 use quorate_base::spec::Value;
-use quorate_resources::kind::{FieldDef, FieldType};
+use quorate_kinds::kind::{FieldDef, FieldType};
 
 /// Reads the value of the field `name`. Returns `None` if the value is null, so that the field gets
 /// its default. For an invalid value, reports an error and also returns `None`.

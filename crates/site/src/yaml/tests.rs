@@ -7,7 +7,7 @@ use super::findings::{FOUND_MAX, MESSAGE_MAX};
 use super::*;
 use quorate_base::diag::render;
 use quorate_base::spec::{Export, Value};
-use quorate_resources::graph::compile;
+use quorate_engine::graph::compile;
 use quorate_template::CollectRule;
 
 /// Returns a graph that exports one file and collects all files. `letter` identifies the host, and

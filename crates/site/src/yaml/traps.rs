@@ -9,8 +9,8 @@ use super::findings::Findings;
 use super::scalar;
 use super::tree::node::{Data, Entry};
 use quorate_base::diag::Diagnostic;
-use quorate_resources::graph::{Program, ResourceSpec};
-use quorate_resources::kind::str_field;
+use quorate_engine::graph::{Program, ResourceSpec};
+use quorate_kinds::kind::str_field;
 
 pub(crate) const USE_TEMPLATE: &str = "to fill in its `{{ … }}`, write `template` in place of \
      `source`; to copy it as it is, write `fragments: [PATH]`";

@@ -11,13 +11,16 @@ use crate::agent::undo::Preview;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 use quorate_base::task;
+use quorate_engine::graph::Graph;
+use quorate_engine::undo::{history_after_deploy, history_after_rollback};
 use quorate_exchange::deploy::{self, Deploys, Directory, RunningDeploy};
 use quorate_exchange::questions::PlannedChange;
-use quorate_resources::gate::Risk;
-use quorate_resources::graph::{Graph, Vertex};
-use quorate_resources::kind::file::copied_mode::find_widenings;
-use quorate_resources::ledger::{self, Deploy, Entry, Fate, Part, Passage, UndoForecast};
-use quorate_resources::undo::History;
+use quorate_kinds::builtin::file::copied_mode::find_widenings;
+use quorate_kinds::kind::{self, Passage, Vertex};
+use quorate_kinds::ledger::history::History;
+use quorate_kinds::ledger::{Deploy, Entry, Fate, Part};
+use quorate_kinds::risk::Risk;
+use quorate_kinds::steps::UndoForecast;
 
 const AS_BEFORE: &str = "its earlier password, shell or groups";
 const AS_DECLARED: &str = "as the earlier deploy declares it";
@@ -43,7 +46,8 @@ impl DryRun {
         let (directory, history) = match change {
             PlannedChange::Deploy { sha256 } => {
                 let last = self.ledger.basis();
-                let history = self.history.after_deploy(sha256, &self.running, last.as_ref());
+                let history =
+                    history_after_deploy(&self.history, sha256, &self.running, last.as_ref());
                 (Some(directory.ok_or("the directory has not arrived whole")?), history)
             }
             PlannedChange::Rollback { taken_back } => self.earlier_deploy(taken_back).await?,
@@ -108,8 +112,13 @@ impl DryRun {
         let rolled_back = deploys.iter().filter(|(id, _)| taken_back.contains(id));
         let rolled_back = rolled_back.map(|(id, record)| Deploy::new(id, &record.sha256));
         let last = self.ledger.basis();
-        let history =
-            self.history.after_rollback(earlier, rolled_back, &self.running, last.as_ref());
+        let history = history_after_rollback(
+            &self.history,
+            earlier,
+            rolled_back,
+            &self.running,
+            last.as_ref(),
+        );
         Ok((directory, history))
     }
 
@@ -129,7 +138,7 @@ impl DryRun {
         for entry in entries {
             // Rights that an earlier deploy has dropped belong to another resource by now.
             let id = entry.owner.id();
-            let running = self.running.vertices.get(&id).zip(ledger::of(id.kind()));
+            let running = self.running.vertices.get(&id).zip(kind::find_undo(id.kind()));
             if !running
                 .is_some_and(|(old, undo)| undo.claims(&id, &old.fields).contains(&entry.claim))
             {
@@ -149,7 +158,7 @@ impl DryRun {
     fn note_lost_modes(entries: &[Entry], graph: &Graph, all: &mut Forecasts) {
         for entry in entries.iter().filter(|entry| entry.fate == Fate::Left) {
             let writes_content = |vertex: &Arc<Vertex>| {
-                let undo = ledger::of(vertex.id.kind()).filter(|_| vertex.id.kind() == "file");
+                let undo = kind::find_undo(vertex.id.kind()).filter(|_| vertex.id.kind() == "file");
                 let claims = undo.map(|undo| undo.claims(&vertex.id, &vertex.fields));
                 let mut claims = claims.into_iter().flatten();
                 claims.any(|it| it.aspect == Part::Content && it.object == entry.claim.object)
@@ -171,7 +180,7 @@ impl DryRun {
     fn note_returns_by_edits(&self, changed: &[&Vertex], all: &mut Forecasts) {
         for new in changed {
             let old = self.running.vertices.get(&new.id);
-            let Some((old, undo)) = old.zip(ledger::of(new.id.kind())) else { continue };
+            let Some((old, undo)) = old.zip(kind::find_undo(new.id.kind())) else { continue };
             if undo.may_return_by_edit(&old.fields, &new.fields)
                 && let Some(what) = undo.returning_by_edit(&new.fields, &self.ledger)
             {
@@ -183,7 +192,7 @@ impl DryRun {
     /// The site cannot tell whether a user that returns has lost its account, or only a group.
     fn note_staying_accounts(&self, changed: &[&Vertex], all: &mut Forecasts) {
         for new in changed.iter().filter(|new| !self.running.vertices.contains_key(&new.id)) {
-            let undo = ledger::of(new.id.kind());
+            let undo = kind::find_undo(new.id.kind());
             if let Some(what) =
                 undo.and_then(|it| it.change_of_staying_account(&new.id, &new.fields))
             {
@@ -198,12 +207,13 @@ impl DryRun {
     /// A resource that both deploys have is not undone. Its earlier fields give the access back.
     async fn note_returning_access(&self, graph: &Arc<Graph>, all: &mut Forecasts) {
         let at_stake = |vertex: &Vertex| -> Option<Risk> {
-            let undo = ledger::of(vertex.id.kind()).filter(|_| self.has_other_fields(vertex))?;
+            let undo =
+                kind::find_undo(vertex.id.kind()).filter(|_| self.has_other_fields(vertex))?;
             undo.may_restore(&vertex.id, &vertex.fields, Passage::Returns)
         };
         for vertex in graph.vertices.values() {
             let Some(harm) = at_stake(vertex) else { continue };
-            let undo = ledger::of(vertex.id.kind());
+            let undo = kind::find_undo(vertex.id.kind());
             let gives_access = self.would_change(graph, vertex).await
                 && undo.is_some_and(|undo| undo.lets_in(&vertex.id, &vertex.fields));
             let forecast = all.of(vertex.id.to_string());
@@ -220,7 +230,7 @@ impl DryRun {
     async fn note_overwrites(&self, graph: &Arc<Graph>, all: &mut Forecasts) {
         for new in graph.vertices.values() {
             if let Some(old) = self.running.vertices.get(&new.id)
-                && ledger::drops_once(&old.fields, &new.fields)
+                && kind::drops_once(&old.fields, &new.fields)
                 && self.would_change(graph, new).await
             {
                 all.of(new.id.to_string()).harms.push(Risk::Overwrites);
@@ -233,7 +243,8 @@ impl DryRun {
         let graph = graph.clone();
         let ledger = self.ledger.clone();
         let state_dir = self.around.state_dir.clone();
-        let found = task::spawn_blocking(move || find_widenings(&graph, &ledger, &state_dir)).await;
+        let found =
+            task::spawn_blocking(move || find_widenings(&*graph, &ledger, &state_dir)).await;
         for (resource, changes) in found.unwrap_or_default() {
             let forecast = all.of(resource);
             forecast.harms.push(Risk::Exposes);
@@ -255,7 +266,7 @@ impl DryRun {
     /// Warns about the new versions that a rollback could not take back.
     async fn note_one_way_upgrades(&self, graph: &Graph, all: &mut Forecasts) {
         for vertex in graph.vertices.values() {
-            let Some(undo) = ledger::of(vertex.id.kind()) else { continue };
+            let Some(undo) = kind::find_undo(vertex.id.kind()) else { continue };
             if !undo.pins_version(&vertex.fields) || !self.has_other_fields(vertex) {
                 continue;
             }
@@ -273,7 +284,7 @@ impl DryRun {
     async fn note_dead_ends(&self, graph: &Graph, all: &mut Forecasts) {
         let mut by_kind: BTreeMap<&str, Vec<(ResourceId, Fields)>> = BTreeMap::new();
         for vertex in graph.vertices.values() {
-            let undo = ledger::of(vertex.id.kind());
+            let undo = kind::find_undo(vertex.id.kind());
             if undo.is_some_and(|undo| undo.pins_version(&vertex.fields))
                 && self.has_other_fields(vertex)
             {
@@ -283,7 +294,7 @@ impl DryRun {
         }
 
         for (kind, pinned) in by_kind {
-            let Some(undo) = ledger::of(kind) else { continue };
+            let Some(undo) = kind::find_undo(kind) else { continue };
             let state_dir = self.around.state_dir.clone();
             let dead_ends = task::spawn_blocking(move || undo.dead_ends(&pinned, &state_dir)).await;
             for (id, why) in dead_ends.unwrap_or_default() {

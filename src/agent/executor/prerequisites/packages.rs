@@ -9,7 +9,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use crate::agent::executor::Executor;
 use crate::agent::executor::run_queue::QueuedRun;
 use quorate_base::ident::ResourceId;
-use quorate_resources::engine::{Event, State};
+use quorate_engine::scheduler::Event;
+use quorate_protocol::status::State;
 
 #[derive(Default)]
 pub(super) struct PackageWaits {

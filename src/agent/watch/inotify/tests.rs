@@ -13,7 +13,7 @@ use super::*;
 use crate::agent::test_run::context;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Value;
-use quorate_resources::kind::{self, Context, Resource};
+use quorate_kinds::kind::{self, Context, Resource};
 
 const PATIENCE: Duration = Duration::from_secs(120);
 

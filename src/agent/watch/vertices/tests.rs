@@ -147,7 +147,7 @@ async fn vertex_is_watched_when_all_its_commands_have_started() {
     let mut watches = on(FileWatcherHandle::answering(|_| None));
     let one = vertex("one");
     let entry = Watch::Path { path: Path::new("/a").into(), children: false };
-    let command = || Watch::Command(quorate_resources::kind::process::Line::default());
+    let command = || Watch::Command(quorate_machine::process::Line::default());
     let wanted = vec![(one.clone(), vec![command(), entry, command()])];
     assert_eq!(watches.add_all(wanted, Instant::now()).await, [], "the result comes later");
     let mut tell = |id, happened, why: Option<&str>| {

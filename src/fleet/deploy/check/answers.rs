@@ -12,7 +12,8 @@ use quorate_base::store::{Rejection, Store, StoreError};
 use quorate_exchange::deploy::preview::{Difference, ResourceChange};
 use quorate_exchange::deploy::{Deploys, Directory};
 use quorate_exchange::questions::{PlannedChange, Query};
-use quorate_resources::ledger::{Owner, UndoForecast};
+use quorate_kinds::ledger::Owner;
+use quorate_kinds::steps::UndoForecast;
 
 /// How long an operator waits for the dry runs. Each package that goes needs a simulation.
 pub(crate) const ANSWER_LIMIT: Duration = Duration::from_secs(30);

@@ -7,7 +7,7 @@ use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::spec::Value;
 use quorate_exchange::deploy::consent::UndoCommand;
 use quorate_exchange::deploy::preview::{Difference, ResourceChange};
-use quorate_resources::undo::consent::{COMMAND_FIELDS, fingerprint, fingerprint_by_name};
+use quorate_kinds::ledger::history::{COMMAND_FIELDS, fingerprint, fingerprint_by_name};
 use quorate_site::expand::without_stamps;
 
 /// The commands among the `fates` of a host that leaves the site `before`.

@@ -12,9 +12,9 @@ use crate::fleet::deploy::source::{paths, shown_path};
 use quorate_base::ident::{HostName, ResourceId, shown, shown_up_to};
 use quorate_base::spec::{Fields, Value};
 use quorate_exchange::deploy::preview::{Difference, ResourceChange};
-use quorate_resources::kind::Harm;
-use quorate_resources::kind::value::SECRET;
-use quorate_resources::ledger::UndoForecast;
+use quorate_kinds::kind::Harm;
+use quorate_kinds::names::SECRET;
+use quorate_kinds::steps::UndoForecast;
 use quorate_site::expand::without_stamps;
 
 /// The maximum number of changed files that a plan lists for one directory. Removed files come
@@ -131,7 +131,7 @@ impl Checked {
     /// difference.
     pub(crate) fn describe(&self, host: &HostName, change: &ResourceChange) -> [String; 3] {
         let id = |id: &ResourceId| shown_path(&id.to_string());
-        let is_class = change.id.kind() == quorate_resources::kind::puppet::PUPPET;
+        let is_class = change.id.kind() == quorate_kinds::names::PUPPET;
         let (mark, what) = match &change.what {
             Difference::Added { .. } if is_class => ("+", "compiled on the host".to_owned()),
             Difference::Changed(_) if is_class => ("~", "compiled on the host".to_owned()),

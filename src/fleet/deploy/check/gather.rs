@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use quorate_base::diag::Diagnostic;
 use quorate_base::spec::Value;
+use quorate_engine::graph::{Program, ResourceSpec};
 use quorate_exchange::deploy::preview::Scene;
 use quorate_exchange::exchange::collector::GatherFailure;
-use quorate_resources::graph::{Program, ResourceSpec};
 use quorate_site::expand::without_stamps;
 use quorate_template::CollectRule;
 

@@ -14,11 +14,10 @@ use quorate_base::spec::{Fields, UndoWhen};
 use quorate_base::store::Store;
 use quorate_exchange::deploy::harm::{HarmfulChange, Inventory, NewAccess};
 use quorate_exchange::deploy::preview::{Difference, Preview, ResourceChange};
-use quorate_resources::gate::{Occasion, Risk, Trigger, needs_confirmation};
-use quorate_resources::kind::file::copied_mode::follows_source;
-use quorate_resources::kind::{Harm, Stake, str_field};
-use quorate_resources::ledger::{self, Passage};
-use quorate_resources::undo::consent::site_subject;
+use quorate_kinds::builtin::file::copied_mode::follows_source;
+use quorate_kinds::kind::{self, Harm, Passage, Stake, str_field};
+use quorate_kinds::ledger::history::site_subject;
+use quorate_kinds::risk::{Occasion, Risk, Trigger, needs_confirmation};
 
 /// The search for removed users and keys ends after this many expansions of earlier deploys.
 const EXPANSIONS_MAX: usize = 3000;
@@ -46,15 +45,15 @@ fn with_declared(
 /// The resources of a graph file that name a version.
 fn pins(part: &Part) -> impl Iterator<Item = (&ResourceId, &Fields)> {
     let resources = part.program.iter().flat_map(|program| &program.resources);
-    resources
-        .map(|spec| (&spec.id, &spec.fields))
-        .filter(|(id, fields)| ledger::of(id.kind()).is_some_and(|undo| undo.pins_version(fields)))
+    resources.map(|spec| (&spec.id, &spec.fields)).filter(|(id, fields)| {
+        kind::find_undo(id.kind()).is_some_and(|undo| undo.pins_version(fields))
+    })
 }
 
 /// The resources of a graph file that delete a path, or the unmanaged files below it.
 fn deleting(part: &Part) -> impl Iterator<Item = &ResourceId> {
     let resources = part.program.iter().flat_map(|program| &program.resources);
-    let deleting = resources.filter(|spec| ledger::deletes_files(&spec.id, &spec.fields));
+    let deleting = resources.filter(|spec| kind::deletes_files(&spec.id, &spec.fields));
     deleting.filter(|spec| !spec.meta.noop).map(|spec| &spec.id)
 }
 
@@ -128,7 +127,7 @@ impl Checked {
             }
             let goes_back =
                 undone.contains(&spec.id) || (is_changed && (is_rollback || may_lose_files));
-            let undo = ledger::of(spec.id.kind()).filter(|_| goes_back);
+            let undo = kind::find_undo(spec.id.kind()).filter(|_| goes_back);
             let harm =
                 undo.and_then(|undo| undo.may_restore(&spec.id, &spec.fields, Passage::Leaves));
             match harm {
@@ -149,7 +148,7 @@ impl Checked {
         }
 
         for (id, fields) in changing.into_iter().filter(|_| is_rollback) {
-            let Some(undo) = ledger::of(id.kind()) else { continue };
+            let Some(undo) = kind::find_undo(id.kind()) else { continue };
             if undo.pins_version(fields) || undo.may_restore(id, fields, Passage::Returns).is_some()
             {
                 self.questioned.insert(host.clone());
@@ -192,11 +191,11 @@ impl Checked {
             let Some(fields) = earlier.get(&spec.id).filter(|old| ***old != spec.fields) else {
                 continue;
             };
-            if is_site && ledger::drops_once(fields, &spec.fields) {
+            if is_site && kind::drops_once(fields, &spec.fields) {
                 self.ask_without_undos(host);
                 self.add_harm(host, Risk::Overwrites, spec.id.to_string(), true);
             }
-            let undo = ledger::of(spec.id.kind());
+            let undo = kind::find_undo(spec.id.kind());
             // Only the host knows whether the old text of an access is the agent's, or stays.
             let replaces_access = undo.is_some_and(|undo| {
                 undo.rewrites(fields, &spec.fields)

@@ -19,7 +19,7 @@ use quorate_base::ident::{HostName, shown};
 use quorate_base::store::Store;
 use quorate_exchange::deploy::sealed::SEALED_FILE;
 use quorate_exchange::deploy::{Checkout, Directory};
-use quorate_resources::gate::Risk;
+use quorate_kinds::risk::Risk;
 
 /// How many earlier deploys are fetched in search of a base.
 const EARLIER_MAX: usize = 20;

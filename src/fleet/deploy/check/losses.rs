@@ -9,13 +9,14 @@ use super::{Checked, parallel};
 use crate::fleet::known::Known;
 use quorate_base::ident::{HostName, ResourceId, shown};
 use quorate_base::spec::rule::mention;
+use quorate_engine::undo;
 use quorate_exchange::deploy::consent;
 use quorate_exchange::deploy::harm::HarmfulChange;
 use quorate_exchange::deploy::preview::{Difference, Preview, ResourceChange};
 use quorate_exchange::turns::restarts_after_removal;
-use quorate_resources::gate::{Risk, needs_confirmation};
-use quorate_resources::ledger::{self, Hold, Owner};
-use quorate_resources::undo;
+use quorate_kinds::kind;
+use quorate_kinds::ledger::{Hold, Owner};
+use quorate_kinds::risk::{Risk, needs_confirmation};
 use quorate_template::matching::Globs;
 
 /// The number of the newest deploy, or 0.
@@ -75,7 +76,7 @@ impl Checked {
         for (id, from) in preview.uncollected(host, &old.undo) {
             let rule = from.rule.as_str();
             let roles = &old.undo.rules[rule];
-            let stays = ledger::of(id.kind()).is_none()
+            let stays = kind::find_undo(id.kind()).is_none()
                 || new.undo.keeping_rules.contains(rule)
                 || new.undo.forgets(&id.to_string(), roles);
             if stays {

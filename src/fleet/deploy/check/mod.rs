@@ -48,7 +48,7 @@ use quorate_exchange::deploy::rollout::OldFailures;
 use quorate_exchange::deploy::shifts::ServiceShifts;
 use quorate_exchange::deploy::{Changes, Deploys};
 use quorate_exchange::turns::{PlannedService, expected_waits};
-use quorate_resources::ledger::UndoForecast;
+use quorate_kinds::steps::UndoForecast;
 use quorate_template::matching::ThisHost;
 
 /// The maximum length of a problem with an export, in characters. It can quote another host.

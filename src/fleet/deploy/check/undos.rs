@@ -6,10 +6,10 @@ use super::parts::Part;
 use quorate_base::ident::{ResourceId, shown};
 use quorate_base::spec::rule::Gather;
 use quorate_base::spec::{UndoWhen, Value};
+use quorate_engine::graph::Program;
+use quorate_engine::undo::Coverage;
 use quorate_exchange::deploy::preview::{Difference, ResourceChange};
-use quorate_resources::graph::Program;
-use quorate_resources::kind::ledger;
-use quorate_resources::undo::Coverage;
+use quorate_kinds::kind;
 
 /// The resources of `before` with a part that `after` does not claim, each with its fate.
 pub(super) fn of(before: &Part, after: Option<&Part>, is_rollback: bool) -> Vec<ResourceChange> {
@@ -25,13 +25,13 @@ pub(super) fn of(before: &Part, after: Option<&Part>, is_rollback: bool) -> Vec<
     let coverage = Coverage::of_program(new);
     let leaving = coverage.left_of(old).into_iter();
     let fates = leaving
-        .filter(|it| ledger::of(it.id.kind()).is_some_and(|undo| undo.acts(&it.fields)))
+        .filter(|it| kind::find_undo(it.id.kind()).is_some_and(|undo| undo.acts(&it.fields)))
         .filter_map(|spec| {
             let is_undone = before.undo.resources.get(&spec.id).is_some_and(|terms| {
                 let is_due = match terms.when {
                     UndoWhen::Never => false,
                     UndoWhen::RolledBack => is_rollback,
-                    UndoWhen::Gone => is_rollback || !ledger::removes(&spec.fields),
+                    UndoWhen::Gone => is_rollback || !kind::removes(&spec.fields),
                 };
                 is_due
                     && !after.is_some_and(|it| it.undo.forgets(&spec.id.to_string(), &terms.roles))

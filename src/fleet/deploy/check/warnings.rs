@@ -12,10 +12,10 @@ use crate::fleet::known::Known;
 use crate::fleet::select::Nearest;
 use quorate_base::ident::{HostName, counted, shown};
 use quorate_base::spec::{HostSelector, Value};
+use quorate_engine::graph::ResourceSpec;
 use quorate_exchange::deploy::SITE_FILE;
 use quorate_exchange::deploy::progress::KnownHost;
 use quorate_exchange::deploy::sealed::SEALED_FILE;
-use quorate_resources::graph::ResourceSpec;
 use quorate_site::expand::Memo;
 use quorate_template::matching::ThisHost;
 

@@ -7,8 +7,8 @@ use super::{LATER, Preview, differences, settled, this_host};
 use crate::desired::Planner;
 use crate::exchange::acks::reached;
 use quorate_base::ident::{HostName, ResourceId, shown};
-use quorate_resources::kind::ledger::{Owner, UNDO};
-use quorate_resources::kind::puppet::PUPPET;
+use quorate_kinds::ledger::Owner;
+use quorate_kinds::names::{PUPPET, UNDO};
 
 impl Preview<'_> {
     /// The `failed` resources of a host that the deploy neither changes nor refreshes, that

@@ -16,10 +16,10 @@ use crate::exchange::{Address, Export};
 use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::spec::UndoPolicy;
 use quorate_base::spec::rule::{Expect, Matcher, Where};
-use quorate_resources::graph::Program;
-use quorate_resources::kind::{self, Power};
-use quorate_resources::ledger::CollectedFrom;
-use quorate_resources::undo::Deselections;
+use quorate_engine::graph::Program;
+use quorate_engine::undo::Deselections;
+use quorate_kinds::kind::{self, Power};
+use quorate_kinds::ledger::CollectedFrom;
 
 type Selection = BTreeMap<Arc<str>, Vec<Address>>;
 

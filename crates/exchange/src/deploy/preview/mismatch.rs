@@ -10,7 +10,7 @@ use crate::exchange::roster::interest::Interest;
 use crate::exchange::{Address, Export};
 use quorate_base::diag::Span;
 use quorate_base::ident::HostName;
-use quorate_resources::graph::Program;
+use quorate_engine::graph::Program;
 use quorate_template::{CollectRule, FullRule};
 
 /// A rule that cannot use the exports of some hosts while only one side has the deploy.

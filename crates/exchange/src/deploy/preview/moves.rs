@@ -13,7 +13,7 @@ use crate::desired;
 use crate::exchange::records::record::Life;
 use crate::exchange::{Address, ExportTopic};
 use quorate_base::ident::HostName;
-use quorate_resources::graph::Program;
+use quorate_engine::graph::Program;
 
 /// An export that passes from one host to another. Once the new one is published, the voters
 /// withdraw the old one if its host is offline.

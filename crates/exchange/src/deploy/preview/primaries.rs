@@ -7,8 +7,8 @@ use crate::desired;
 use crate::exchange::{Address, Site};
 use crate::gate::backends::{exporters, health_terms};
 use quorate_base::ident::{HostName, ResourceId};
-use quorate_resources::graph::Program;
-use quorate_resources::kind::{primary, restart_lock};
+use quorate_engine::graph::Program;
+use quorate_kinds::kind::{primary, restart_lock};
 
 /// The exports that replicas declare without publishing them. The present primary is assumed to
 /// keep its role. A service without one gets its first host.

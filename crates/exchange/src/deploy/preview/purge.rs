@@ -8,7 +8,8 @@ use std::sync::Arc;
 use super::{Difference, Inputs, ResourceChange};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Value;
-use quorate_resources::graph::{Graph, Vertex};
+use quorate_engine::graph::Graph;
+use quorate_kinds::kind::Vertex;
 
 /// What happens to the paths that only the old graph manages.
 #[derive(Default)]

@@ -13,8 +13,9 @@ use crate::gate::backends;
 use crate::turns::{Neighbours, PlannedService, min_up, service_locks};
 use quorate_base::diag::Diagnostic;
 use quorate_base::ident::{HostName, ResourceId, shown};
-use quorate_resources::graph::{self, Program, ResourceSpec};
-use quorate_resources::kind::{probe_timeout, restart_lock, str_field};
+use quorate_engine::graph::{self, Program, ResourceSpec};
+use quorate_kinds::builtin::probe::probe_timeout;
+use quorate_kinds::kind::{restart_lock, str_field};
 use quorate_template::FullRule;
 
 impl Preview<'_> {

@@ -3,15 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::OldFailures;
 use super::collector_wait::{CollectorHistory, CollectorWait, FinishedStep};
 use super::host_wait::HostWait;
 use super::machine::RolloutContext;
 use super::turn_order::TurnOrder;
 use super::{
     CheckPurpose, CheckRequest, DeployRequest, DeployResult, DeployUpload, Expectation, KnownHosts,
-    RolloutCluster, RolloutEffect, RolloutExcuse, RolloutPrediction, RolloutProgress, StepResult,
-    StopCause, rules,
+    OldFailures, RolloutCluster, RolloutEffect, RolloutExcuse, RolloutPrediction, RolloutProgress,
+    StepResult, StopCause, rules,
 };
 use crate::deploy::collectors::Forecasts;
 use crate::deploy::consent::PreviewRecord;
@@ -20,7 +19,7 @@ use crate::deploy::steps::given_order;
 use crate::deploy::{DeployRecord, Deploys, Submission, health, progress, stages};
 use crate::exchange::acks::Absence;
 use quorate_base::ident::HostName;
-use quorate_resources::undo;
+use quorate_engine::undo;
 
 pub(super) struct ForwardRollout {
     request: DeployRequest,

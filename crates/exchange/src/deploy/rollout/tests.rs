@@ -12,7 +12,7 @@ use crate::exchange::convergence::{ConvergenceRecord, DeployStatus, Pause};
 use crate::exchange::{Address, Content, Export};
 use crate::turns::{ServiceReport, TurnReport};
 use quorate_base::spec::HostSelector;
-use quorate_resources::gate::Risk;
+use quorate_kinds::risk::Risk;
 
 const WAIT: Duration = Duration::from_secs(20);
 

@@ -13,9 +13,9 @@ use crate::exchange::site::policy::Ruling;
 use quorate_base::ident::{HostName, ResourceId, shown_up_to};
 use quorate_base::spec::rule::Consent;
 use quorate_base::spec::{Fields, Value};
-use quorate_resources::graph::Built;
-use quorate_resources::kind::file::clean;
-use quorate_resources::kind::{FieldDef, FieldError, FieldType, Kind, Power, VALIDATE};
+use quorate_engine::graph::Built;
+use quorate_kinds::kind::{FieldDef, FieldError, FieldType, Kind, Power, VALIDATE};
+use quorate_machine::path::clean;
 use quorate_template::FullRule;
 
 /// The error for an export whose kind this agent does not know.

@@ -13,8 +13,8 @@ use crate::exchange::{HeldExport, ReasonCode};
 use quorate_base::ident::{HostName, listed};
 use quorate_base::spec::Fields;
 use quorate_base::spec::rule::{Conflict, mention};
-use quorate_resources::graph::Collected;
-use quorate_resources::kind;
+use quorate_engine::graph::Collected;
+use quorate_kinds::kind;
 
 /// The way out for exports with one name. A rule in mgmt's form has no such keys.
 const OWN_NAMES: &str = "; to keep all, put the host into each name with `as`";

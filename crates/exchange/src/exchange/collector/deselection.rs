@@ -16,9 +16,9 @@ use crate::exchange::{Address, Content, Export, Site};
 use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::spec::HostSelector;
 use quorate_base::spec::rule::Own;
-use quorate_resources::graph::Program;
-use quorate_resources::ledger::{self, CollectedFrom, SelectionBasis};
-use quorate_resources::undo::Selector;
+use quorate_engine::graph::Program;
+use quorate_engine::undo::Selector;
+use quorate_kinds::ledger::{self, CollectedFrom, SelectionBasis};
 use quorate_template::matching::{ThisHost, is_among};
 
 const DROP_SEPARATOR: &str = " -> ";

@@ -14,8 +14,8 @@ use crate::exchange::site::policy::Ruling;
 use crate::exchange::{Content, Export, ReasonCode, sealing};
 use quorate_base::ident::{HostName, ResourceId, shown_up_to};
 use quorate_base::spec::{Fields, Meta};
-use quorate_resources::graph::Built;
-use quorate_resources::kind::Kind;
+use quorate_engine::graph::Built;
+use quorate_kinds::kind::Kind;
 use quorate_template::FullRule;
 use quorate_template::matching::{Subject, ThisHost, Vars};
 

@@ -22,9 +22,9 @@ use crate::exchange::{Address, Export, HeldExport, ReasonCode};
 use quorate_base::ident::{HostName, ResourceId, listed};
 use quorate_base::spec::Fields;
 use quorate_base::spec::rule::{Consent, Where};
-use quorate_resources::graph::Built;
-use quorate_resources::kind::value::mark_secret;
-use quorate_resources::kind::{self, Kind, Power};
+use quorate_engine::graph::Built;
+use quorate_kinds::builtin::value::mark_secret;
+use quorate_kinds::kind::{self, Kind, Power};
 use quorate_template::matching::{Subject, TemplateError, Vars};
 use quorate_template::{FullRule, GatherTemplate};
 

@@ -23,7 +23,7 @@ use super::{Candidate, CompiledRule, Context, Message};
 use crate::exchange::{Address, Export, ReasonCode};
 use quorate_base::ident::{HostName, counted, listed};
 use quorate_base::spec::rule::{Expect, Gone};
-use quorate_resources::kind::{self, Power};
+use quorate_kinds::kind::{self, Power};
 use quorate_template::FullRule;
 
 /// How many kept hosts a message names.

@@ -22,8 +22,8 @@ use crate::exchange::{Address, Export, HeldExport, ReasonCode};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 use quorate_base::spec::rule::{Consent, Gone, Wait};
-use quorate_resources::graph::Collected;
-use quorate_resources::kind::{self, Kind, Power};
+use quorate_engine::graph::Collected;
+use quorate_kinds::kind::{self, Kind, Power};
 use quorate_template::FullRule;
 
 /// Tracks the changes that each collect rule is delaying, by rule ID. A rule delays changes because

@@ -12,7 +12,7 @@ use super::{Candidate, CompiledRule, Context, Rule, Trace, mgmt_rule, rule, trac
 use crate::exchange::site::policy::Ruling;
 use crate::exchange::{Address, Content, Export, HeldExport, ReasonCode};
 use quorate_base::spec::rule::Own;
-use quorate_resources::kind;
+use quorate_kinds::kind;
 use quorate_template::matching::{ThisHost, is_among};
 
 /// What the collect rules decided about one export. Conflicts with other exports are resolved

@@ -16,8 +16,8 @@ use super::{Candidate, Collector, Context, Input, Rule};
 use crate::exchange::{Address, Export};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::rule::Gone;
-use quorate_resources::graph::Collected;
-use quorate_resources::kind::{self, Power};
+use quorate_engine::graph::Collected;
+use quorate_kinds::kind::{self, Power};
 use quorate_template::FullRule;
 
 /// How many leftovers a host remembers. Exports with ever new names must not fill its memory.

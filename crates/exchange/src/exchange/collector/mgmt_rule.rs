@@ -15,9 +15,9 @@ use crate::exchange::records::record::shown;
 use crate::exchange::{HeldExport, ReasonCode};
 use quorate_base::spec::Value;
 use quorate_base::spec::rule::Consent;
-use quorate_resources::kind::Power;
-use quorate_resources::kind::file::result_path;
-use quorate_resources::kind::value::mark_secret;
+use quorate_kinds::builtin::file::result_path;
+use quorate_kinds::builtin::value::mark_secret;
+use quorate_kinds::kind::Power;
 use quorate_template::CollectRule;
 
 /// The result of merging all short rules that collect the same resource kind.

@@ -28,7 +28,7 @@ use std::time::Duration;
 use super::site::policy::{Judge, Policy};
 use super::{Address, DEFAULT_CHANNEL, Export, Site};
 use quorate_base::ident::{HostName, ResourceId};
-use quorate_resources::graph::{Collected, Program, RuleOrder};
+use quorate_engine::graph::{Collected, Program, RuleOrder};
 use quorate_template::matching::ThisHost;
 use quorate_template::{CollectRule, FullRule, GatherTemplate};
 

@@ -6,8 +6,9 @@ use std::path::{Path, PathBuf};
 
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Value};
-use quorate_resources::graph::{Built, Collected, Program};
-use quorate_resources::kind::{self, Aspect};
+use quorate_engine::graph::{Built, Collected, Program};
+use quorate_kinds::kind::{self, Aspect};
+use quorate_kinds::names;
 
 /// Everything that the local graph file manages: its resources, their paths, and other objects such
 /// as store keys.
@@ -81,7 +82,7 @@ impl Occupied {
             .filter(|resource| !resource.export.as_ref().is_some_and(|export| export.hidden));
         for resource in here {
             // A catalog has the exports that it has collected, under their own names.
-            if resource.id.kind() != kind::puppet::PUPPET {
+            if resource.id.kind() != names::PUPPET {
                 occupied.fields.insert(resource.id.clone(), resource.fields.clone());
             }
             for subject in Subject::of(&resource.id, &resource.fields, &resource.built) {

@@ -9,7 +9,7 @@ use crate::exchange::ReasonCode;
 use quorate_base::diag::Span;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::rule::Reference;
-use quorate_resources::graph::{Collected, EdgeSpec, stated_edges};
+use quorate_engine::graph::{Collected, EdgeSpec, stated_edges};
 use quorate_template::FullRule;
 
 /// The maximum number of edges that one rule may add.

@@ -11,8 +11,8 @@ use super::places::ImpliedEdges;
 use super::saved_guards::SavedGuards;
 use crate::exchange::records::record::shown;
 use quorate_base::ident::{HostName, ResourceId};
-use quorate_resources::graph::{Collected, EdgeSpec, RulePlace};
-use quorate_resources::kind;
+use quorate_engine::graph::{Collected, EdgeSpec, RulePlace};
+use quorate_kinds::kind;
 use quorate_template::FullRule;
 
 /// Why an export was not applied, or why a rule caused a warning. The codes are a stable interface

@@ -13,7 +13,7 @@ use super::occupied::Subject;
 use super::order::{EDGES_MAX, behind, made_by};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::rule::Reference;
-use quorate_resources::graph::{Collected, RuleOrder, RulePlace, RuleWait};
+use quorate_engine::graph::{Collected, RuleOrder, RulePlace, RuleWait};
 use quorate_template::FullRule;
 
 /// The edges between other resources that follow from the rules. They give way to a cycle.

@@ -30,8 +30,8 @@ use crate::exchange::{HeldExport, ReasonCode};
 use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::spec::Fields;
 use quorate_base::spec::rule::{Consent, Gone};
-use quorate_resources::graph::{Built, Collected, ResourceSpec};
-use quorate_resources::kind::{self, Kind};
+use quorate_engine::graph::{Built, Collected, ResourceSpec};
+use quorate_kinds::kind::{self, Kind};
 use quorate_template::{CollectRule, FullRule};
 
 /// Schedules the removal of resources whose exports have disappeared, for rules with

@@ -18,8 +18,8 @@ use quorate_base::diag::without_details;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::rule::{Conflict, Take};
 use quorate_base::spec::{Fields, Value};
-use quorate_resources::kind::value::mark_secret;
-use quorate_resources::kind::{FieldType, Kind, KindPaths};
+use quorate_kinds::builtin::value::mark_secret;
+use quorate_kinds::kind::{FieldType, Kind, KindPaths};
 use quorate_template::matching::{
     Filter, Globs, Scope, Subject, Template, TemplateError, ThisHost, Vars, literal_prefix,
 };
@@ -408,7 +408,7 @@ fn make(
         mark_secret(kind, &mut fields);
     }
     if rule.has_private_content {
-        quorate_resources::kind::private::mark(kind.name(), &mut fields);
+        quorate_kinds::kind::private::mark(kind.name(), &mut fields);
     }
     let (built, target) = build(kind, id, &fields).map_err(|why| rule.hide(why))?;
     if let Some(within) = &rule.within

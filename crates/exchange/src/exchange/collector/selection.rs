@@ -11,7 +11,7 @@ use super::{Collector, Input, Rule};
 use crate::exchange::Address;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::UndoPolicy;
-use quorate_resources::ledger::{CollectedFrom, SelectionBasis};
+use quorate_kinds::ledger::{CollectedFrom, SelectionBasis};
 
 impl Collector {
     /// The resources that the rules of `policy` make of single exports, each with its source.

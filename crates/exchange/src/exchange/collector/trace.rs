@@ -15,7 +15,7 @@ use crate::exchange::site::policy::Policy;
 use crate::exchange::{Export, HeldExport};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::HostSelector;
-use quorate_resources::graph::Collected;
+use quorate_engine::graph::Collected;
 use quorate_template::matching::{Globs, ThisHost};
 
 /// Explains why this host did or did not apply one export.

@@ -10,8 +10,9 @@ use crate::exchange::site::policy::{Judge, Policy, Ruling};
 use crate::exchange::{Address, DEFAULT_CHANNEL, ExportTopic};
 use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::spec::{Fields, HostSelector, Terms, Value};
-use quorate_resources::graph::{Program, ResourceSpec};
-use quorate_resources::kind::{self, FieldType};
+use quorate_engine::graph::{Program, ResourceSpec};
+use quorate_kinds::kind::{self, FieldType};
+use quorate_kinds::names;
 use quorate_template::matching::{Scope, Template, ThisHost, Vars, is_among};
 
 /// One export that this host wants to have in the store.
@@ -191,7 +192,7 @@ pub fn wanted(program: &Program, me: &ThisHost, policy: &Policy) -> Vec<WantedEx
 
 /// The error for a field that should be sealed but has no value.
 fn missing(terms: &Terms, published: &WantedExport) -> Option<String> {
-    if published.kind == kind::puppet::PUPPET && published.fields.is_empty() {
+    if published.kind == names::PUPPET && published.fields.is_empty() {
         return Some(format!(
             "XE06 puppet[{}] is not published: it has a Sensitive value; add `puppet: {{export: \
              {{to: [HOST], seal: [data]}}}}` to the site",

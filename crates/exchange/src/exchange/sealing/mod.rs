@@ -26,7 +26,7 @@ use quorate_base::ident::{HostName, counted};
 use quorate_base::seal::{PrivateKey, PublicKey, SealedData};
 use quorate_base::spec::{Fields, HostSelector, Value};
 use quorate_base::store::{Change, Entry, Snapshot};
-use quorate_resources::kind;
+use quorate_kinds::kind;
 use quorate_template::matching::ThisHost;
 
 /// A fixed text that is part of the AEAD associated data of every ciphertext. A ciphertext that was

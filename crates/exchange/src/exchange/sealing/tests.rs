@@ -326,7 +326,7 @@ fn opened_fields_are_hidden_in_explanations_and_debug() {
     assert!(shown.contains("sealed") && shown.contains("content, encrypted for 1 host"), "{shown}");
     assert!(shown.contains("content: hidden, because it may be secret"), "{shown}");
     let collection = Collector::default().step(Duration::ZERO, input);
-    let compiled = quorate_resources::graph::compile(&program, &collection.resources).unwrap();
+    let compiled = quorate_engine::graph::compile(&program, &collection.resources).unwrap();
     let document = crate::exchange::requests::document::write(&exports);
     for shown in [
         shown,

@@ -13,7 +13,7 @@ use crate::exchange::requests::listing::StoredSite;
 use crate::exchange::{DEFAULT_CHANNEL, ExportTopic};
 use quorate_base::ident::{HostName, shown};
 use quorate_base::store::host_settings::{self, HostSettings};
-use quorate_resources::kind::{self, Power};
+use quorate_kinds::kind::{self, Power};
 
 /// Why a host may not write the exports of a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -9,11 +9,11 @@ use crate::expand::evaluate::Taint;
 use crate::expand::fill::Link;
 use crate::expand::form::{Consumer, Usage, entry, node, scalar};
 use crate::mcl::{Data, Entry, Key, Origins, Resource, Value, field_name, unsupported_meta};
-use crate::yaml::program::meta;
+pub(super) use crate::yaml::program::meta;
 use crate::yaml::program::resource::is_number_or_boolean;
 use crate::yaml::tree::node::{self as tree, Node};
 use quorate_base::diag::{Diagnostic, Span, without_details};
-use quorate_resources::kind::{Kind, Power};
+use quorate_kinds::kind::{Kind, Power};
 use quorate_template::{Scope, Template};
 
 /// Each field with its name in YAML.

@@ -14,7 +14,7 @@ use crate::yaml::findings::Findings;
 use quorate_base::diag::{Diagnostic, Span};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Receive, ReceiveSpec, Value};
-use quorate_resources::graph::{EdgeSpec, ResourceSpec};
+use quorate_engine::graph::{EdgeSpec, ResourceSpec};
 use quorate_template::Work;
 
 /// The resources of the last evaluation with their entries, by their places and names. Building a
@@ -303,7 +303,7 @@ impl Maker<'_, '_> {
     fn merge_packages(&mut self) {
         let has = |spec: &ResourceSpec, state| {
             spec.id.kind() == "pkg"
-                && quorate_resources::kind::str_field(&spec.fields, "state").unwrap_or("installed")
+                && quorate_kinds::kind::str_field(&spec.fields, "state").unwrap_or("installed")
                     == state
         };
         let newest: BTreeSet<ResourceId> =

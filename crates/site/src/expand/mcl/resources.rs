@@ -14,9 +14,9 @@ use crate::yaml::findings::Findings;
 use crate::yaml::tree::node::Node;
 use quorate_base::ident::{ResourceId, listed};
 use quorate_base::spec::{ReceiveSpec, Value};
-use quorate_resources::graph::ResourceSpec;
-use quorate_resources::kind::value::{VALUE, mark_secret};
-use quorate_resources::kind::{FieldType, private};
+use quorate_engine::graph::ResourceSpec;
+use quorate_kinds::builtin::value::{VALUE, mark_secret};
+use quorate_kinds::kind::{FieldType, private};
 
 /// The keys `export` and `hidden`.
 fn export(resource: &Resource) -> Vec<(&'static str, Node)> {

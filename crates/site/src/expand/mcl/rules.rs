@@ -17,7 +17,8 @@ use crate::yaml::rules::rule;
 use crate::yaml::tree::node::Node;
 use quorate_base::diag::Span;
 use quorate_base::ident::ResourceId;
-use quorate_resources::kind::{self, Power};
+use quorate_kinds::kind::Power;
+use quorate_kinds::{builtin, ledger};
 use quorate_template::{Bindings, Template};
 
 /// How much of the name of a use fits into that of a rule.
@@ -125,7 +126,7 @@ impl Maker<'_, '_> {
         if start.len() > USE_BYTES_MAX
             || start.matches('.').count() != self.name.matches('/').count()
         {
-            start = format!("{start:.USE_BYTES_MAX$}-{:.8}", kind::ledger::digest(self.name));
+            start = format!("{start:.USE_BYTES_MAX$}-{:.8}", ledger::digest(self.name));
         }
         let count = self.rules.entry(kind).or_default();
         *count += 1;
@@ -170,7 +171,7 @@ impl Maker<'_, '_> {
         );
         keys.extend(self.known_meta(resource));
         let mut sink = Findings::expanded();
-        let rule = rule::read(kind::all(), 0, &map(span, keys), &mut sink);
+        let rule = rule::read(builtin::all(), 0, &map(span, keys), &mut sink);
         sink.found.into_iter().for_each(|found| self.report_about(resource, found));
         let Some(mut rule) = rule else { return };
         let mut bindings = Bindings::new(self.world.context.scope.dialect);

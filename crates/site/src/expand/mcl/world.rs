@@ -11,7 +11,7 @@ use crate::expand::{Files, classes};
 use crate::mcl::{Answer, Fault, Input, Origin, Origins, Query, Type, Value, World};
 use quorate_base::diag::{Diagnostic, Span};
 use quorate_base::ident::ResourceId;
-use quorate_resources::kind::value::VALUE;
+use quorate_kinds::builtin::value::VALUE;
 use quorate_template::Read;
 
 /// How many queries a host can follow, and how many of them can be commands.

@@ -143,7 +143,7 @@ fn failure_without_a_last_result_blocks_its_successors() {
     assert_eq!(stand_ins(&program), wanted);
     assert_eq!(edges(&program), ["site.yaml:12 -> last", "key -> /key.pub"]);
     assert_eq!(
-        field(&program, "file[/pw]", quorate_resources::kind::WAITS).unwrap(),
+        field(&program, "file[/pw]", quorate_kinds::kind::WAITS).unwrap(),
         "site.yaml:4: secret pw is not sealed for this host; run `quorate deploy` again"
     );
 }

@@ -1,7 +1,7 @@
 //! Tests the mistakes in exports that need no host, and the mark of a secret `value`.
 
 use super::*;
-use quorate_resources::kind::value::SECRET;
+use quorate_kinds::names::SECRET;
 
 /// The export mistakes of a site whose role no host gets. An agent must accept that site.
 #[track_caller]

@@ -505,7 +505,7 @@ fn secret_value_follows_the_rules_of_secrets() {
     assert!(good.secret_holders.resources.contains(&ResourceId::new("file", "/f")));
     let program = good.program.unwrap();
     assert_eq!(field(&program, "file[/f]", "content").unwrap(), "SESAME");
-    assert!(field(&program, "value[v]", quorate_resources::kind::value::SECRET).is_some());
+    assert!(field(&program, "value[v]", quorate_kinds::names::SECRET).is_some());
 
     for (statement, wanted) in [
         ("noop $text {}", "a name cannot read the secret value[pw]"),

@@ -11,7 +11,8 @@ use crate::mcl::types::{BOOL, INT, STR, Shape, TypeId, WRONG};
 use crate::yaml::expect;
 use crate::yaml::findings::Findings;
 use quorate_base::diag::{Diagnostic, Severity};
-use quorate_resources::kind::{self, Kind};
+use quorate_kinds::builtin;
+use quorate_kinds::kind::Kind;
 
 impl<'a> Checker<'a> {
     /// Checks all of a frame, also its unused variables.
@@ -88,7 +89,7 @@ impl<'a> Checker<'a> {
             return None;
         }
         let mut sink = Findings::default();
-        let kind = expect::kind(kind::all(), "", &end.kind, end.span, &mut sink);
+        let kind = expect::kind(builtin::all(), "", &end.kind, end.span, &mut sink);
         sink.found.into_iter().for_each(|found| _ = self.report(frame, found));
         kind
     }

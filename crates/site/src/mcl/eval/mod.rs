@@ -26,7 +26,7 @@ use super::syntax::{BlockId, Body, DefinitionId, Expr, Key, LambdaId, NameId, St
 use super::value::{BYTES_MAX, Data, Origin, Origins, Value};
 use super::world::World;
 use quorate_base::diag::{Diagnostic, Span};
-use quorate_resources::kind::Kind;
+use quorate_kinds::kind::Kind;
 use quorate_template::Work;
 
 /// The cost of one expression. An evaluation can take about eight million.

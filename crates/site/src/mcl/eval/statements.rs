@@ -7,7 +7,7 @@ use crate::mcl::syntax::{self, BlockId, DefinitionId, Expr, Key, Setting, Statem
 use crate::mcl::value::{Data, Value};
 use quorate_base::diag::{Diagnostic, Span};
 use quorate_base::ident::{listed, shown_up_to};
-use quorate_resources::kind;
+use quorate_kinds::kind;
 
 /// How many characters of the message of a `panic` are shown.
 const MESSAGE_MAX: usize = 500;

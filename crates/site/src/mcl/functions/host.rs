@@ -7,7 +7,7 @@ use crate::mcl::syntax::Type;
 use crate::mcl::value::Value;
 use crate::mcl::world::{Input, Query};
 use quorate_base::diag::Diagnostic;
-use quorate_resources::kind;
+use quorate_kinds::kind;
 
 /// The family of each ID in `os-release`. Derived systems name one of them in `ID_LIKE`.
 const FAMILIES: [(&str, &str); 6] = [

@@ -14,8 +14,9 @@ use quorate_base::diag::{Diagnostic, Span, nearest};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Terms;
 use quorate_base::spec::rule::Reference;
-use quorate_resources::graph::{self, EdgeSpec, Program, ResourceSpec};
-use quorate_resources::kind::{Kind, SharedJob};
+use quorate_engine::graph::{self, EdgeSpec, Program, ResourceSpec};
+use quorate_kinds::builtin::cron::shared_job::SharedJob;
+use quorate_kinds::kind::Kind;
 use quorate_template::{CollectRule, FullRule};
 
 /// Builds the resources, and runs all checks that need the whole file.

@@ -6,8 +6,8 @@ use crate::yaml::tree::node::{Entry, Node};
 use crate::yaml::{expect, scalar};
 use quorate_base::diag::{Diagnostic, Span, nearest};
 use quorate_base::ident::ResourceId;
-use quorate_resources::graph::EdgeSpec;
-use quorate_resources::kind::Kind;
+use quorate_engine::graph::EdgeSpec;
+use quorate_kinds::kind::Kind;
 
 pub(crate) const KEYS: [&str; 4] = ["name", "from", "to", "notify"];
 pub(crate) const END_KEYS: [&str; 2] = ["kind", "name"];

@@ -10,7 +10,7 @@ use quorate_base::diag::{Diagnostic, Span};
 use quorate_base::ident::HostName;
 use quorate_base::spec::rule::Lifetime;
 use quorate_base::spec::{HostSelector, Terms};
-use quorate_resources::kind::Kind;
+use quorate_kinds::kind::Kind;
 use quorate_template::matching::{Scope, Template};
 
 pub(crate) const KEYS: [&str; 13] = [

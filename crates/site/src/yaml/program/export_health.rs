@@ -9,8 +9,8 @@ use quorate_base::diag::Diagnostic;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::HealthTerms;
 use quorate_base::spec::rule::duration;
-use quorate_resources::graph::{Program, ResourceSpec};
-use quorate_resources::kind::primary;
+use quorate_engine::graph::{Program, ResourceSpec};
+use quorate_kinds::kind::primary;
 
 const DEFAULT_DRAIN_LIMIT: Duration = Duration::from_secs(30);
 /// Most balancers report a reload before their old workers have stopped taking requests.

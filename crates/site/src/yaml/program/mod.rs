@@ -18,8 +18,8 @@ use super::tree::node::{Entry, Node};
 use crate::yaml::findings::Findings;
 use crate::yaml::{expect, habits, scalar};
 use quorate_base::diag::{Diagnostic, nearest, suggest};
-use quorate_resources::graph::Program;
-use quorate_resources::kind::Kind;
+use quorate_engine::graph::Program;
+use quorate_kinds::kind::Kind;
 
 pub(super) const KEYS: [&str; 5] = ["graph", "comment", "resources", "edges", "collect"];
 

@@ -6,8 +6,8 @@ use std::collections::{BTreeSet, HashMap};
 
 use crate::yaml::findings::Findings;
 use quorate_base::diag::Diagnostic;
-use quorate_resources::graph::ResourceSpec;
-use quorate_resources::kind::{Aspect, Conflict, Kind, conflict};
+use quorate_engine::graph::ResourceSpec;
+use quorate_kinds::kind::{Aspect, Conflict, Kind, conflict};
 
 /// A resource that manages a file or a store key. The field `aspects` holds the properties that the
 /// resource sets.

@@ -9,7 +9,7 @@ use crate::yaml::{expect, scalar};
 use quorate_base::diag::{Diagnostic, Span, suggest};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Receive, ReceiveSpec};
-use quorate_resources::kind::{FieldDef, FieldType, Kind};
+use quorate_kinds::kind::{FieldDef, FieldType, Kind};
 
 const KEYS: [&str; 3] = ["key", "kind", "name"];
 
@@ -117,7 +117,7 @@ fn unknown_key(kind: &Kind, key: &str, span: Span, sink: &mut Findings) {
 /// it, cannot use `recv`: the agent needs all paths before any resource runs. For such a field,
 /// reports an error and returns false.
 fn stays(kind: &Kind, field: &FieldDef, key: &Key, sink: &mut Findings) -> bool {
-    let is_command = quorate_resources::kind::UNDO_FIELDS.contains(&field.name);
+    let is_command = quorate_kinds::kind::UNDO_FIELDS.contains(&field.name);
     if !is_command && !kind.places().contains(&field.name) {
         return true;
     }

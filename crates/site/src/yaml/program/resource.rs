@@ -12,9 +12,9 @@ use crate::yaml::{expect, habits, scalar, traps};
 use quorate_base::diag::{Diagnostic, Span, nearest};
 use quorate_base::ident::{NAME_BYTES_MAX, ResourceId};
 use quorate_base::spec::{Export, Fields, HostSelector, Meta, ReceiveSpec, Terms};
-use quorate_resources::graph::{Built, ResourceSpec};
-use quorate_resources::kind::value::{ANY, mark_secret};
-use quorate_resources::kind::{Kind, VALIDATE};
+use quorate_engine::graph::{Built, ResourceSpec};
+use quorate_kinds::builtin::value::{ANY, mark_secret};
+use quorate_kinds::kind::{self, Kind, VALIDATE};
 
 /// Data about the resources that were read so far.
 #[derive(Default)]
@@ -114,7 +114,7 @@ pub(crate) fn read(
         }
     }
     check_name(id.name(), export.is_some(), span, sink);
-    if quorate_resources::kind::is_typed_setting(kind, &draft.fields) {
+    if quorate_kinds::builtin::setting::is_typed_setting(kind, &draft.fields) {
         warn_about_lost_quotes(entries, sink);
     }
     if damaged {
@@ -205,7 +205,7 @@ impl Draft {
                 None => {
                     self.name_refused = true;
                     if matches!(value.data, Data::List(_)) {
-                        sink.advise(habits::REPEAT);
+                        sink.advise(kind::REPEAT);
                     }
                 }
             },
@@ -328,7 +328,7 @@ fn unknown_key(kind: &Kind, key: &Key, value: &Node, sink: &mut Findings) -> boo
     let near = nearest(name, COMMON_KEYS.into_iter().chain(of_site).chain(fields.clone()));
     let help = match (near, &value.data) {
         (Some(near), _) => format!("did you mean `{near}`?"),
-        (None, Data::List(_)) if quorate_resources::kind::find(name).is_some() => {
+        (None, Data::List(_)) if quorate_kinds::kind::find(name).is_some() => {
             format!("to start another kind, indent it only as far as `{kind_name}`")
         }
         (None, Data::Map(_)) => {

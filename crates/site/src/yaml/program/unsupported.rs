@@ -56,7 +56,7 @@ const FIELDS: [(&str, &[&str]); 3] = [
 const META: [&str; 4] = ["dollar", "realize", "reset", "reverse"];
 
 pub(crate) fn kind(name: &str) -> bool {
-    KINDS.contains(&name) && quorate_resources::kind::find(name).is_none()
+    KINDS.contains(&name) && quorate_kinds::kind::find(name).is_none()
 }
 
 pub(crate) fn field(kind: &str, name: &str) -> bool {
@@ -71,7 +71,7 @@ pub(crate) fn meta(name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_resources::kind::all;
+    use quorate_kinds::builtin::all;
 
     #[test]
     fn supported_names_are_not_listed_as_unsupported() {

@@ -14,7 +14,7 @@ use crate::yaml::findings::Findings;
 use crate::yaml::{expect, scalar};
 use quorate_base::diag::{Diagnostic, Span};
 use quorate_base::spec::rule::{Own, Where};
-use quorate_resources::kind::{Kind, Power};
+use quorate_kinds::kind::{Kind, Power};
 use quorate_template::CollectRule;
 
 pub(super) const KEYS: [&str; 2] = ["kind", "pattern"];

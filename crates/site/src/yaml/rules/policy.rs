@@ -14,7 +14,7 @@ use crate::yaml::tree::parser;
 use quorate_base::diag::{self, Diagnostic};
 use quorate_base::spec::HostSelector;
 use quorate_base::spec::rule::{LabelTest, Matcher, PolicyRule};
-use quorate_resources::kind;
+use quorate_kinds::{builtin, kind};
 use quorate_template::matching::Globs;
 
 /// The conditions that a rule can have.
@@ -81,7 +81,7 @@ fn rule(item: &Node, sink: &mut Findings) -> Option<PolicyRule> {
                 rule.kinds = globs(name, value, sink)?;
                 for kind in rule.kinds.iter().filter(|kind| !is_pattern(kind)) {
                     if kind::find(kind).is_none() && !unsupported::kind(kind) {
-                        expect::refuse_kind(kind::all(), "`kinds`: ", kind, value.span, sink);
+                        expect::refuse_kind(builtin::all(), "`kinds`: ", kind, value.span, sink);
                     }
                 }
             }

@@ -16,8 +16,9 @@ use quorate_base::spec::rule::{
     Conflict, Consent, Expect, Gather, Gone, Own, Reference, Take, Wait, Where, duration, seconds,
 };
 use quorate_base::spec::{Fields, Value};
-use quorate_resources::kind::puppet::{self, PUPPET};
-use quorate_resources::kind::{Kind, Power};
+use quorate_kinds::builtin::puppet;
+use quorate_kinds::kind::{Kind, Power};
+use quorate_kinds::names::PUPPET;
 use quorate_template::matching::{Globs, Scope, Template, check_hosts, literal_prefix};
 use quorate_template::{FullRule, NamedList};
 

@@ -8,7 +8,7 @@ use crate::yaml::tree::node::{Data, Entry, Node};
 use crate::yaml::{expect, scalar};
 use quorate_base::diag::Diagnostic;
 use quorate_base::spec::Value;
-use quorate_resources::kind::{FieldType, Kind};
+use quorate_kinds::kind::{FieldType, Kind};
 use quorate_template::matching::{Finding, Scope, Template};
 use quorate_template::{CompileError, EXPORT_NAMES};
 

@@ -10,7 +10,8 @@ use self::rules::{hosts, labels, matcher, rule_of_any_form, term, texts, where_k
 pub use self::site::{editor_schema, role_schema, site_schema};
 use super::program::{self, edges, export, meta, resource};
 use super::rules::select;
-use quorate_resources::kind::{self, FieldDef, FieldType, Kind, Notation};
+use quorate_kinds::builtin;
+use quorate_kinds::kind::{FieldDef, FieldType, Kind, Notation};
 
 mod rules;
 mod site;
@@ -78,7 +79,7 @@ const NUMBER: &str = "^[-+]?[0-9][0-9a-fA-FxXoO_.]*$";
 
 /// Returns the JSON Schema for graph files.
 pub fn schema() -> Value {
-    schema_with(kind::all())
+    schema_with(builtin::all())
 }
 
 /// Like [`schema`], but only for the resource kinds in `kinds`.
@@ -306,6 +307,7 @@ fn end_key(key: &str) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use quorate_kinds::builtin;
 
     #[test]
     fn every_key_that_a_file_may_have_is_described() {
@@ -318,7 +320,7 @@ mod tests {
     #[test]
     fn every_field_of_every_kind_is_there_with_its_sentence() {
         let schema = schema();
-        for kind in kind::all() {
+        for kind in builtin::all() {
             let of_kind = &schema["$defs"][format!("resource-{}", kind.name())]["properties"];
             for field in kind.fields() {
                 assert_eq!(of_kind[field.name]["description"], field.doc, "{}", field.name);

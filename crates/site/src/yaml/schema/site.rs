@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::{nullable, object, reference, schema};
 use crate::expand::ansible_states;
 use crate::yaml::program::resource::SITE_KEYS;
-use quorate_resources::kind;
+use quorate_kinds::builtin;
 
 /// Returns the JSON Schema for any graph file. An editor offers the keys of a site, but a file
 /// without `language` must also match [`schema`], whose definitions keep their names.
@@ -77,7 +77,7 @@ fn file(title: &str, own: &[&'static str], required: &[&str]) -> Value {
 }
 
 fn extend_definitions(defs: &mut Value) {
-    for kind in kind::all() {
+    for kind in builtin::all() {
         let path = format!("/resource-{}/properties/state/anyOf/0/enum", kind.name());
         if let Some(Value::Array(words)) = defs.pointer_mut(&path) {
             words.extend(ansible_states(kind).iter().map(|(word, _)| json!(word)));

@@ -64,7 +64,7 @@ impl Mended {
 #[cfg(test)]
 mod tests {
     use crate::yaml::parse;
-    use quorate_resources::kind::str_field;
+    use quorate_kinds::kind::str_field;
 
     fn content(value: &str) -> Result<String, String> {
         let text = format!("graph: g\nresources:\n  file:\n  - name: /a\n    {value}\n");

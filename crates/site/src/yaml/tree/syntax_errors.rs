@@ -216,7 +216,7 @@ fn brackets(line: &Line<'_>, info: &str) -> Option<Diagnostic> {
     line.text.match_indices(": ").find_map(|(colon, _)| {
         let start = colon + 2;
         let value = &line.text[start..=start + line.text[start..].find(']')?];
-        quorate_resources::kind::find(value.split_once('[')?.0)?;
+        quorate_kinds::kind::find(value.split_once('[')?.0)?;
         let span = line.place(start, start + value.len());
         let found = Diagnostic::error(span, "inside `{…}`, a value with brackets needs quotes");
         Some(found.with_help(format!("write \"{}\"", brief(value))))

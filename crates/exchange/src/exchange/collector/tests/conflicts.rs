@@ -9,7 +9,7 @@ fn motd(from: &str, content: &str, revision: i64) -> Export {
 }
 
 fn content(found: &Collection) -> Vec<&str> {
-    let one = |one| quorate_resources::kind::str_field(one, "content").unwrap_or_default();
+    let one = |one| quorate_kinds::kind::str_field(one, "content").unwrap_or_default();
     found.resources.iter().map(|it| one(&it.fields)).collect()
 }
 

@@ -1,7 +1,8 @@
 //! Tests that a rule collects each kind, and that `within` confines each kind that has a path.
 
 use super::*;
-use quorate_resources::kind::{self, Kind};
+use quorate_kinds::builtin;
+use quorate_kinds::kind::Kind;
 
 const KEY: &str =
     "content: ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8g";
@@ -59,7 +60,7 @@ fn assert_outside(kind: &str, resource: &str, keys: &str, path: &str) {
 
 #[test]
 fn rule_collects_each_kind() {
-    for kind in kind::all() {
+    for kind in builtin::all() {
         let keys = if kind.paths.is_some() { "within: /srv/" } else { "" };
         assert_collected(kind.name(), &sample(kind), keys);
     }
@@ -67,7 +68,7 @@ fn rule_collects_each_kind() {
 
 #[test]
 fn within_confines_each_kind_that_is_given_a_path() {
-    for kind in kind::all() {
+    for kind in builtin::all() {
         let sample = sample(kind);
         assert_eq!(kind.paths.is_some(), sample.contains("/srv/"), "{}", kind.name());
         if kind.paths.is_some() {

@@ -69,7 +69,7 @@ fn shared_file_exports_only_on_named_hosts() {
         let program = program(both);
         let here = program.on_host(&ThisHost::new(host(name)));
         let [one] = &here.resources[..] else { panic!("{here:?}") };
-        assert_eq!(quorate_resources::kind::str_field(&one.fields, "path"), Some(path));
+        assert_eq!(quorate_kinds::kind::str_field(&one.fields, "path"), Some(path));
     }
 }
 

@@ -8,7 +8,7 @@ mod named_lists;
 
 use super::*;
 use crate::exchange::records::record::{Seal, Sealed};
-use quorate_resources::kind::str_field;
+use quorate_kinds::kind::str_field;
 
 const GATHER: &str = "gather: {kind: file, name: list, path: /srv/list, content: \
     \"{% for e in exports %}{{ e.host }} {% endfor %}\"}";

@@ -1,7 +1,7 @@
 //! Tests `gather` rules whose templates come near their limits, or exceed them.
 
 use super::*;
-use quorate_resources::kind::str_field;
+use quorate_kinds::kind::str_field;
 
 const NAMES: &str = "{% for e in exports %}{{ e.name }} {% endfor %}";
 

@@ -8,9 +8,9 @@ use crate::exchange::{Address, Content};
 use quorate_base::diag::Span;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Export as Marked, Fields, HostSelector, Value};
-use quorate_resources::graph::{Built, ResourceSpec};
-use quorate_resources::kind::file::clean;
-use quorate_resources::kind::file::result_path;
+use quorate_engine::graph::{Built, ResourceSpec};
+use quorate_kinds::builtin::file::result_path;
+use quorate_machine::path::clean;
 
 fn host(name: &str) -> HostName {
     HostName::parse(name).unwrap()

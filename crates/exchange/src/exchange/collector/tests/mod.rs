@@ -8,7 +8,7 @@ use super::*;
 use crate::exchange::site::policy::PolicyRule;
 use crate::exchange::{Address, Content, HostInfo};
 use quorate_base::spec::{HostSelector, Value};
-use quorate_resources::kind::file::result_path;
+use quorate_kinds::builtin::file::result_path;
 use quorate_site::yaml;
 
 mod conflicts;

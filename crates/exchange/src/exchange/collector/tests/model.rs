@@ -9,7 +9,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::exchange::{Address, Content};
 use quorate_base::spec::{Fields, HostSelector, Value};
-use quorate_resources::kind::file::result_path;
+use quorate_kinds::builtin::file::result_path;
 use quorate_template::CollectRule;
 
 /// The number of random cases. `QUORATE_CASES` changes it.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::*;
 
 fn links(found: &Collection) -> Vec<(String, String, bool)> {
-    let one = |edge: &quorate_resources::graph::EdgeSpec| {
+    let one = |edge: &quorate_engine::graph::EdgeSpec| {
         (edge.from.to_string(), edge.to.to_string(), edge.notify)
     };
     found.edges.iter().map(one).collect()
@@ -29,7 +29,7 @@ fn edges_of_rule_appear_with_its_first_export() {
     assert_eq!(links(&collection), wanted);
     let mut program = Program::clone(&found.program);
     program.edges.extend(collection.edges);
-    let graph = quorate_resources::graph::compile(&program, &collection.resources).unwrap().graph;
+    let graph = quorate_engine::graph::compile(&program, &collection.resources).unwrap().graph;
     assert_eq!(graph.edges.len(), 1, "one edge, which notifies");
     assert!(graph.edges.values().all(|edge| edge.notify));
 }
@@ -151,7 +151,7 @@ fn gathered_exports_are_sorted_by_host() {
     let found = site(up(&["web2", "web1"]), &rule).run();
     assert_eq!(ids(&found), ["file[up]"]);
     assert_eq!(
-        quorate_resources::kind::str_field(&found.resources[0].fields, "content"),
+        quorate_kinds::kind::str_field(&found.resources[0].fields, "content"),
         Some("web1\nweb2\n")
     );
     assert_eq!(found.resources[0].from, [host("web1"), host("web2")]);
@@ -163,7 +163,7 @@ fn gathered_exports_are_sorted_by_host() {
 fn gathering_no_exports_makes_empty_resource() {
     let rule = |more: &str| format!("collect:\n- {{rule: r, kind: kv, {more}gather: {UP}}}\n");
     let empty = site(Vec::new(), &rule("")).run();
-    assert_eq!(quorate_resources::kind::str_field(&empty.resources[0].fields, "content"), Some(""));
+    assert_eq!(quorate_kinds::kind::str_field(&empty.resources[0].fields, "content"), Some(""));
     let none = site(Vec::new(), &rule("expect: {min: 1}, ")).run();
     assert!(none.resources.is_empty());
     assert_eq!(
@@ -236,10 +236,7 @@ fn gathered_resource_keeps_last_value_on_template_error() {
         |host: &str, labels: &[(&str, &str)]| export(host, "kv[up]", labels, &[("value", "1")]);
     let mut site = site(vec![up("web1", &[("role", "web")])], &rule);
     let first = site.run();
-    assert_eq!(
-        quorate_resources::kind::str_field(&first.resources[0].fields, "content"),
-        Some("web")
-    );
+    assert_eq!(quorate_kinds::kind::str_field(&first.resources[0].fields, "content"), Some("web"));
     site.previous.clone_from(&first.resources);
     site.exports.push(up("web2", &[]));
     let held = site.run();

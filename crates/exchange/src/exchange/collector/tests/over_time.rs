@@ -157,7 +157,7 @@ const REMOVES: &str = "rule: r, gone: remove, allow: [remove]";
 fn state(found: &Collection, name: &str) -> Option<String> {
     let one = found.resources.iter().find(|one| one.id.name() == name)?;
     assert_eq!(one.gone, one.fields.contains_key("state"));
-    quorate_resources::kind::str_field(&one.fields, "state").map(str::to_owned)
+    quorate_kinds::kind::str_field(&one.fields, "state").map(str::to_owned)
 }
 
 #[test]

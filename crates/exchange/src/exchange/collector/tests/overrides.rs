@@ -14,7 +14,7 @@ fn vhost(name: &str) -> Export {
 }
 
 fn text<'a>(one: &'a Collected, field: &str) -> Option<&'a str> {
-    quorate_resources::kind::str_field(&one.fields, field)
+    quorate_kinds::kind::str_field(&one.fields, field)
 }
 
 #[test]

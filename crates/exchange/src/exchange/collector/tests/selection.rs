@@ -40,7 +40,7 @@ fn collected_directory_precedes_file_inside_it() {
     let rules = "collect:\n- {kind: file, within: /, where: {name: \"dir_*\"}}\n\
         - {kind: file, where: {name: \"file*\"}, into: /tmp/mgmtA/}\n";
     let site = site(superposition(), rules);
-    let compiled = quorate_resources::graph::compile(&site.program, &site.run().resources).unwrap();
+    let compiled = quorate_engine::graph::compile(&site.program, &site.run().resources).unwrap();
     let edges: Vec<_> =
         compiled.graph.edges.keys().map(|(from, to)| (from.name(), to.name())).collect();
     assert_eq!(edges, [("dir_a", "filea")]);

@@ -6,8 +6,8 @@ use crate::yaml::parse_with;
 use quorate_base::diag::Diagnostic;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Receive};
-use quorate_resources::graph::{Compiled, compile_with};
-use quorate_resources::kind::{Conduct, FieldDef, FieldError, Kind, Resource, find};
+use quorate_engine::graph::{Compiled, compile_with};
+use quorate_kinds::kind::{Conduct, FieldDef, FieldError, Kind, Resource, find};
 
 const TABLE: &[FieldDef] = &[FieldDef::text("text", "a text"), FieldDef::int("number", "a number")];
 

@@ -1,0 +1,39 @@
+//! Decides what a host undoes, from its ledger and its graph.
+//!
+//! The [`Undoer`] makes every decision, from the `inputs`. For that, `coverage` finds the resource
+//! that still claims a part, and `owners` describes it for the ledger. `plan` gives each entry its
+//! fate, with `collected` for the entries of exports, and `sharing` for those of other sites.
+//! `consent` holds an undo that the gate stops. `steps` turns the due
+//! entries into resources, and `order` places them in the graph, with what `progress` knows about
+//! the runs so far. `revisions` has the changes to the ledger that follow from runs and from an
+//! operator. `plain` spares a plan the entries that no deploy has touched.
+
+mod collected;
+pub mod consent;
+mod coverage;
+mod inputs;
+mod next_history;
+mod order;
+mod owners;
+mod plain;
+mod plan;
+mod progress;
+mod revisions;
+mod rewrites;
+mod sharing;
+pub mod steps;
+mod undoer;
+
+pub use self::collected::{Deselections, Selector};
+pub use self::coverage::Coverage;
+pub use self::inputs::{Certainty, Conditions, InSource, SiteQueries, Supply};
+pub use self::next_history::{history_after_deploy, history_after_rollback};
+pub use self::order::{Arrangement, Replacements, Work, arrange};
+pub use self::owners::Owners;
+pub use self::plan::{Plan, holds};
+pub use self::progress::{Progress, RunResults, failing};
+pub use self::steps::steps;
+pub use self::undoer::{Effect, Event, Inputs, Undoer};
+
+/// How many resources a host undoes at once without a permission.
+pub const LIMIT: usize = 10;

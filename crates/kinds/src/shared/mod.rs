@@ -1,0 +1,14 @@
+//! What several kinds share. Each folder uses only those before it in this list.
+//!
+//! - `lines` splits a text into lines, and `http` fetches a URL.
+//! - `paths` reads and changes one path.
+//! - `validate` lets a command judge a change.
+//! - `edit` changes a part of a file.
+//! - `access` finds the changes that lock the administrators out, or that let somebody back in.
+
+pub mod access;
+pub(crate) mod edit;
+pub(crate) mod http;
+pub(crate) mod lines;
+pub mod paths;
+pub mod validate;

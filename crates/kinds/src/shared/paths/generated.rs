@@ -1,0 +1,70 @@
+//! Keeps a file equal to the output of a function, as `gzip` and `tar` need it.
+
+use std::io::{self, BufWriter, Write};
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use tokio_util::sync::CancellationToken;
+
+use crate::kind::{Context, Outcome};
+use quorate_machine::atomic_write::{Comparison, open, reason, replace, unlinked};
+use quorate_machine::confine::ConfinedPath;
+use quorate_machine::free_space::DiskFull;
+
+/// Updates a file if its content differs from the output of the callback `fill`. The callback may
+/// run twice and must write the same data both times. A newly created file is readable only by its
+/// owner, because the content may come from a secret file.
+pub(crate) fn converge(
+    path: &Path,
+    cx: &Context,
+    fill: impl Fn(&mut dyn Write) -> io::Result<()>,
+) -> Result<Outcome, String> {
+    let (at, cancel) = (ConfinedPath { path, within: cx.within.as_deref() }, &cx.cancel);
+    let words = match open(at)? {
+        None => "created".to_owned(),
+        Some(old) => {
+            let names = old.metadata().map_or(1, |found| found.nlink());
+            let mut to = Guarded { to: Comparison::with(old), cancel };
+            let compared = fill(&mut to).and_then(|()| to.to.finish());
+            match compared {
+                Ok(true) => return Ok(Outcome::Unchanged),
+                Ok(false) => format!("written{}", unlinked(names > 1)),
+                Err(error) => {
+                    return Err(format!("cannot check {}: {}", at.path.display(), reason(&error)));
+                }
+            }
+        }
+    };
+    if !cx.apply {
+        return Ok(Outcome::WouldChange(words));
+    }
+    cx.before_change()?;
+    replace(at, 0o600, |file| {
+        let mut to = Guarded { to: BufWriter::new(&*file), cancel };
+        let written = fill(&mut to).and_then(|()| to.flush());
+        written
+            .map_err(|error| DiskFull::measured(file, error))
+            .inspect_err(|error| cx.in_graph.note_failed_write(path, error))
+    })?;
+    Ok(Outcome::Changed(words))
+}
+
+/// A writer that fails as soon as the token `cancel` is cancelled. So the agent can interrupt a
+/// long write, even though the write runs on the blocking thread pool.
+struct Guarded<'a, W> {
+    to: W,
+    cancel: &'a CancellationToken,
+}
+
+impl<W: Write> Write for Guarded<'_, W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        match self.cancel.is_cancelled() {
+            true => Err(io::Error::other("cancelled")),
+            false => self.to.write(bytes),
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.to.flush()
+    }
+}
