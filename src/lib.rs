@@ -32,7 +32,6 @@
 //! The dependency `etcd-client` runs the program `protoc` in its build. To do without it, copy the
 //! section `[patch.crates-io]` from quorate's `Cargo.toml` into your workspace, and adjust it.
 
-#![expect(missing_docs, reason = "a name that only the tests use may speak for itself")]
 // Avoid `println!`, which panics if the reader has closed the pipe, as in `| head`.
 #![cfg_attr(not(test), warn(clippy::print_stdout, clippy::print_stderr))]
 
@@ -40,18 +39,8 @@
 // variable, so cargo rebuilds the library when that path changes.
 const _: Option<&str> = option_env!("QUORATE_CHECKOUT");
 
-pub mod agent;
 pub mod cli;
-mod colour;
-mod fleet;
-mod installation;
-pub mod protocol;
-mod stderr;
 
-pub use quorate_base::{diag, events, facts, ident, metrics, seal, spec, store};
-pub use quorate_cluster as cluster;
-pub use quorate_engine::{graph, picture, scheduler};
-pub use quorate_exchange::{deploy, exchange, gate, jobs, locks, questions, turns};
-pub use quorate_kinds::kind;
-pub use quorate_site::{expand, yaml};
-pub use quorate_template::matching;
+pub use quorate_base::{diag, ident};
+pub use quorate_engine::{graph, picture};
+pub use quorate_site::yaml;

@@ -7,7 +7,7 @@
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use quorate::cluster::runtime::etcd::process;
+use quorate_cluster::runtime::etcd::process;
 
 fn main() -> ExitCode {
     let args: Vec<OsString> = std::env::args_os().collect();

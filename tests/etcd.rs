@@ -8,10 +8,11 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorate::cluster::etcd_store::{Endpoints, EtcdStore};
-use quorate::cluster::runtime::{ClusterHandle, Config, StopMode, start};
-use quorate::cluster::{ClusterStatus, Role, StartError};
-use quorate::store::Store;
+use quorate_base::store::Store;
+use quorate_cluster::etcd_store::{Endpoints, EtcdStore};
+use quorate_cluster::runtime::{ClusterHandle, Config, StopMode, start};
+use quorate_cluster::{ClusterStatus, StartError};
+use quorate_protocol::status::Role;
 use support::host::{Host, etcds};
 use support::in_process::{healthy, put, started, stop, stop_all, until};
 use support::process::Process;

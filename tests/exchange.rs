@@ -13,21 +13,21 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use quorate::agent::exchange::{ClusterInputs, ExchangeTasks, ExportsView, start};
-use quorate::cluster::etcd_store::{Endpoints, EtcdStore};
-use quorate::exchange::ExportTopic;
-use quorate::exchange::publish::plan::{Session, StoredExports, WantedExport, plan};
-use quorate::exchange::records::host::Presence;
-use quorate::exchange::records::keys;
-use quorate::exchange::roster::interest::Interest;
 use quorate::ident::HostName;
-use quorate::matching::ThisHost;
-use quorate::protocol::status::StoreState;
-use quorate::spec::{Fields, Value};
-use quorate::store::{
+use quorate_agent::exchange::{ClusterInputs, ExchangeTasks, ExportsView, start};
+use quorate_base::spec::{Fields, Value};
+use quorate_base::store::{
     Committed, LeaseId, Op, Snapshot, Store, StoreError, Txn, WATCH_QUEUE, WatchReceiver,
 };
-use quorate_template::CollectRule;
+use quorate_cluster::etcd_store::{Endpoints, EtcdStore};
+use quorate_exchange::exports::ExportTopic;
+use quorate_exchange::exports::publish::plan::{StoredExports, plan};
+use quorate_exchange::exports::publish::wanted::WantedExport;
+use quorate_exchange::exports::records::host::{Presence, Session};
+use quorate_exchange::exports::records::keys;
+use quorate_exchange::exports::roster::interest::Interest;
+use quorate_protocol::status::StoreState;
+use quorate_template::{CollectRule, ThisHost};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -200,8 +200,8 @@ impl Store for Counted {
                 if let Ok(batch) = &message {
                     for change in &batch.changes {
                         let revision = match change {
-                            quorate::store::Change::Put(entry) => entry.revision,
-                            quorate::store::Change::Delete { .. } => batch.revision,
+                            quorate_base::store::Change::Put(entry) => entry.revision,
+                            quorate_base::store::Change::Delete { .. } => batch.revision,
                         };
                         received.lock().expect("nobody panicked").push((about.clone(), revision));
                     }
@@ -292,7 +292,7 @@ async fn until(exchange: &ExchangeTasks, what: &str, good: impl Fn(&ExportsView)
 fn content(view: &ExportsView, name: &str) -> Option<String> {
     let one = view.exports.iter().find(|one| one.address.name == name)?;
     match &one.content {
-        quorate::exchange::Content::Fields(fields) => match fields.get("content") {
+        quorate_exchange::exports::Content::Fields(fields) => match fields.get("content") {
             Some(Value::Str(text)) => Some(text.clone()),
             _ => None,
         },

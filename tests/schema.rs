@@ -8,9 +8,10 @@ use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use quorate::spec::rule::{duration, seconds};
-use quorate::{expand, yaml};
+use quorate::yaml;
+use quorate_base::spec::lifetime::{duration, seconds};
 use quorate_kinds::builtin;
+use quorate_site::expand;
 use saphyr_parser::{Event, Parser, ScalarStyle};
 use serde_json::{Map, Value, json};
 
@@ -328,7 +329,7 @@ fn meaning(pattern: &Value) -> fn(&str) -> bool {
         Some("\\{[{%#]") => |text| ["{{", "{%", "{#"].iter().any(|tag| text.contains(tag)),
         Some("^([^{]|\\{[^{])*$") => |text| !text.contains("{{"),
         Some("^(power|remove|setid|local-source|unauthenticated)$") => {
-            |text| quorate::spec::rule::Consent::ALL.iter().any(|word| word.as_str() == text)
+            |text| quorate_base::spec::rule::Allowance::ALL.iter().any(|word| word.as_str() == text)
         }
         _ => panic!("teach the test the pattern {pattern}"),
     }

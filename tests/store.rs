@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use quorate::store::memory::MemoryStore;
-use quorate::store::{
+use quorate_base::store::memory::MemoryStore;
+use quorate_base::store::{
     Batch, Change, Committed, Compare, Entry, LeaseId, Op, Store, StoreError, Txn, WATCH_QUEUE,
     WatchReceiver,
 };

@@ -14,11 +14,11 @@ use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
 use proptest::prelude::*;
 use proptest::test_runner::TestRunner;
-use quorate::expand::{Files, Host, Memo, Roles, Source};
-use quorate::facts::Facts;
 use quorate::ident::HostName;
-use quorate::matching::{Scope, Subject, Template, ThisHost, Vars};
-use quorate::spec::{Fields, Value};
+use quorate_base::facts::Facts;
+use quorate_base::spec::{Fields, Value};
+use quorate_site::expand::{Files, Host, Memo, Roles, Source};
+use quorate_template::{Scope, Subject, Template, ThisHost, Vars};
 
 const MEMORY_MAX: u64 = 64 << 20;
 /// The time limit of one evaluation. It is higher in debug builds, which are much slower.

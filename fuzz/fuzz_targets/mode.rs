@@ -5,8 +5,8 @@
 
 use libfuzzer_sys::fuzz_target;
 use quorate::ident::ResourceId;
-use quorate::kind;
-use quorate::spec::{Fields, Value};
+use quorate_base::spec::{Fields, Value};
+use quorate_kinds::kind;
 
 fuzz_target!(|text: &str| {
     let file = kind::find("file").expect("the kind is built in");

@@ -15,15 +15,15 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use quorate::deploy::{DeployRecord, Directory};
-use quorate::exchange::collector::SavedGuards;
-use quorate::exchange::records::host::{Presence, Publisher};
-use quorate::exchange::records::record::{
+use quorate_base::spec::Fields;
+use quorate_exchange::deploys::{DeployRecord, Directory};
+use quorate_exchange::exports::collector::SavedGuards;
+use quorate_exchange::exports::records::host::{Presence, Publisher};
+use quorate_exchange::exports::records::record::{
     About, Body, Decoded, Record, content_of, decode, decode_any, digest_of, encode, encode_apart,
 };
-use quorate::exchange::working_set::saved;
-use quorate::exchange::{Content, Policy, sealing};
-use quorate::spec::Fields;
+use quorate_exchange::exports::working_set::saved;
+use quorate_exchange::exports::{Content, Policy, sealing};
 use serde_json::Value as Json;
 use sha2::{Digest, Sha256};
 
@@ -102,10 +102,10 @@ fn apart(fields: &Fields) {
     let record = Record {
         generation: 1,
         session: String::new(),
-        life: quorate::exchange::records::record::Life::Session,
+        life: quorate_base::spec::lifetime::Lifetime::Session,
         fields: fields.clone(),
         labels: Default::default(),
-        to: quorate::spec::HostSelector::everybody(),
+        to: quorate_base::spec::HostSelector::everybody(),
         seal: None,
     };
     let (written, body, bytes) = encode_apart("file", &record);

@@ -11,12 +11,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use libfuzzer_sys::fuzz_target;
-use quorate::exchange::Export;
-use quorate::exchange::collector::{Collector, Input};
-use quorate::exchange::requests::document;
 use quorate::ident::HostName;
-use quorate::matching::ThisHost;
 use quorate::yaml;
+use quorate_exchange::exports::Export;
+use quorate_exchange::exports::collector::{Collector, Input};
+use quorate_exchange::exports::requests::document;
+use quorate_template::ThisHost;
 
 fuzz_target!(|text: &str| {
     let (rules, exports) = text.split_once("\n%%\n").unwrap_or((text, EXPORTS));

@@ -8,13 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
 
 use libfuzzer_sys::fuzz_target;
-use quorate::exchange::records::record::{Seal, Sealed};
-use quorate::exchange::requests::document;
-use quorate::exchange::{Address, Content, Export, sealing};
 use quorate::ident::HostName;
-use quorate::matching::ThisHost;
-use quorate::seal::{PrivateKey, PublicKey};
-use quorate::spec::{Fields, HostSelector};
+use quorate_base::seal::{PrivateKey, PublicKey};
+use quorate_base::spec::{Fields, HostSelector};
+use quorate_exchange::exports::records::record::{Seal, Sealed};
+use quorate_exchange::exports::requests::document;
+use quorate_exchange::exports::{Address, Content, Export, sealing};
+use quorate_template::ThisHost;
 
 /// The keys of the sender and the recipient.
 static KEYS: LazyLock<[PrivateKey; 2]> = LazyLock::new(|| {

@@ -5,7 +5,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use quorate::spec::Semaphore;
+use quorate_base::spec::Semaphore;
 
 fuzz_target!(|text: &str| {
     let (name, count) = match text.rsplit_once(':') {

@@ -11,11 +11,11 @@ use std::sync::Arc;
 
 use libfuzzer_sys::fuzz_target;
 use quorate::diag::{Diagnostic, Sources};
-use quorate::expand::{Expansion, Files, Host, Memo, Private, Roles, Source};
-use quorate::facts::Facts;
 use quorate::graph::compile;
 use quorate::ident::HostName;
-use quorate::matching::ThisHost;
+use quorate_base::facts::Facts;
+use quorate_site::expand::{Expansion, Files, Host, Memo, Private, Roles, Source};
+use quorate_template::ThisHost;
 use serde_json::json;
 
 /// Messages must not contain this word, which is in each secret.

@@ -11,11 +11,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use libfuzzer_sys::fuzz_target;
-use quorate::expand::{Files, Host, Memo, Roles, Source};
-use quorate::facts::Facts;
 use quorate::ident::HostName;
-use quorate::matching::{Expression, Scope, Subject, Template, ThisHost, Vars};
-use quorate::spec::{Fields, Value};
+use quorate_base::facts::Facts;
+use quorate_base::spec::{Fields, Value};
+use quorate_site::expand::{Files, Host, Memo, Roles, Source};
+use quorate_template::{Expression, Scope, Subject, Template, ThisHost, Vars};
 
 fuzz_target!(|text: &str| {
     let (source, theirs) = text.split_once("\n%%\n").unwrap_or((text, "a/b"));

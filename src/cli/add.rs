@@ -8,21 +8,21 @@ use tokio::sync::Mutex;
 
 use super::cluster::token::{HostToken, parse_label};
 use super::outcome::{CommandResult, Completed};
-use super::request::{CommandError, print};
+use super::request::print;
 use super::setup::HostFlags;
 use crate::cli::connection::Connection;
-use crate::fleet::connection::{self, Connected, block_on, parse_name};
-use crate::fleet::invitation::{Invitation, voter_urls};
-use crate::fleet::known::read_settings;
-use crate::fleet::progress::{Waiting, interruptible, line, say};
-use crate::fleet::ssh::{self, Destination, Input, Package, Session};
-use crate::fleet::summary::Summary;
-use crate::fleet::{EXIT_HOSTS, setup};
-use crate::installation::etcd;
+use quorate_agent::installation::etcd;
 use quorate_base::ident::HostName;
 use quorate_base::store::StoreError;
-use quorate_exchange::exchange::requests::Request;
+use quorate_exchange::exports::requests::Request;
 use quorate_exchange::jobs::removal;
+use quorate_fleet::connection::{self, Connected, block_on, parse_name};
+use quorate_fleet::invitation::{Invitation, voter_urls};
+use quorate_fleet::known::read_settings;
+use quorate_fleet::progress::{Waiting, interruptible, line, say};
+use quorate_fleet::ssh::{self, Destination, Input, Package, Session};
+use quorate_fleet::summary::Summary;
+use quorate_fleet::{CommandError, EXIT_HOSTS, setup};
 
 const HELP: &str = "\
 Examples:

@@ -6,10 +6,10 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use super::flags::CONNECTION;
-use crate::agent::Surroundings;
-use crate::fleet::connection::logins;
-use crate::protocol::socket::{self, Topic};
+use quorate_agent::Surroundings;
+use quorate_agent::api::socket::{self, Topic};
 use quorate_base::ident::HostName;
+use quorate_fleet::connection::logins;
 use quorate_machine::process::environment::AGENT_VARIABLE;
 
 /// The flags that choose an agent.

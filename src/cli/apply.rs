@@ -8,28 +8,29 @@ use std::time::Duration;
 
 use super::check;
 use super::cluster::token::parse_label;
-use super::consent::{self, Consent};
+use super::confirmation::{self, Confirmation};
 use super::flags::{self, Flag, Shared as _};
 use super::inventory::Listed;
 use super::outcome::{CommandResult, Completed};
-use super::request::{CommandError, print};
-use crate::agent::{self, Settings};
-use crate::colour::Tone;
-use crate::fleet::connection::block_on;
-use crate::fleet::deploy::secrets::refuse_flawed;
-use crate::fleet::deploy::source::{self, Source};
-use crate::fleet::once::{self, Choices};
-use crate::fleet::progress::{interruptible, result_line};
-use crate::fleet::ssh::{self, Destination, Input, Package, Session};
-use crate::fleet::summary::Summary;
-use crate::stderr::tell;
+use super::request::print;
+use quorate_agent::Settings;
+use quorate_base::colour::Tone;
 use quorate_base::diag::Sources;
 use quorate_base::facts::Facts;
 use quorate_base::ident::{HostName, shown};
 use quorate_base::secrets::age::{self, SecretFlaw};
+use quorate_base::stderr::tell;
 use quorate_cluster::tls::Secret;
 use quorate_engine::graph::Program;
 use quorate_exchange::questions::Decision;
+use quorate_fleet::CommandError;
+use quorate_fleet::connection::block_on;
+use quorate_fleet::deploy::secrets::refuse_flawed;
+use quorate_fleet::deploy::source::{self, Source};
+use quorate_fleet::once::{self, Choices};
+use quorate_fleet::progress::{interruptible, result_line};
+use quorate_fleet::ssh::{self, Destination, Input, Package, Session};
+use quorate_fleet::summary::Summary;
 use quorate_template::matching::ThisHost;
 
 const HELP: &str = "\
@@ -98,7 +99,7 @@ pub(super) struct Args {
     #[arg(long)]
     alone: bool,
     #[command(flatten)]
-    consent: Consent,
+    consent: Confirmation,
     /// Run the undos that wait for your decision. An undo reverses the changes of a resource that
     /// no longer applies to the host
     #[arg(long, conflicts_with_all = ["dry_run", "forget_undos"])]
@@ -148,8 +149,8 @@ pub(super) fn run(args: &Args) -> CommandResult {
 
     let codes = Vec::from_iter(hosts.iter().filter_map(|summary| summary.confirm.as_deref()));
     let may_ask = !args.dry_run && !args.json && args.consent.confirm.is_none();
-    if !codes.is_empty() && may_ask && consent::has_terminal() {
-        block_on(consent::ask(consent::QUESTION))?;
+    if !codes.is_empty() && may_ask && confirmation::has_terminal() {
+        block_on(confirmation::ask(confirmation::QUESTION))?;
         return Err(run_again(&codes.join(","), &start));
     }
     Ok(args.conclude(&hosts))
@@ -198,7 +199,7 @@ impl Args {
         let given = self.hostname.as_ref().map(HostName::to_string).or_else(of_variable);
         let name = super::run::host_name(given.as_deref()).map_err(CommandError::usage)?;
         let source = self.read(site, std::slice::from_ref(&name))?;
-        let host = self.checked_host(site, &name, agent::facts::read())?;
+        let host = self.checked_host(site, &name, quorate_agent::facts::read())?;
 
         let absolute = |path: &Path| {
             std::path::absolute(path).map_err(CommandError::of("find the current directory"))
@@ -209,7 +210,7 @@ impl Args {
             variables: Vec::new(),
             prefix: self.prefix.as_deref().map(absolute).transpose()?,
             tmp_prefix: false,
-            input: agent::Input::Yaml(absolute(&check::graph_file(site, Some(&name)))?),
+            input: quorate_agent::Input::Yaml(absolute(&check::graph_file(site, Some(&name)))?),
             puppet: Default::default(),
             rules: None,
             age_identity: self.age_identity.as_deref().map(absolute).transpose()?,

@@ -16,7 +16,7 @@ use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory, Error, FromArgMa
 
 use super::overruled::{self, Overruled};
 use super::{overview, tips};
-use crate::fleet::progress::warn;
+use quorate_fleet::progress::warn;
 
 /// Parses a command line, including values from environment variables.
 pub(super) fn parse<T: CommandFactory + FromArgMatches>(args: &[OsString]) -> Result<T, Error> {

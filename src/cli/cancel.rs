@@ -7,13 +7,14 @@ use serde_json::json;
 use super::connection::Connection;
 use super::flags::{self, Flag, Shared as _};
 use super::outcome::{CommandResult, Completed};
-use super::remote::{self, Answers};
-use crate::fleet::CommandError;
-use crate::fleet::connection::block_on;
-use crate::fleet::select::select;
-use crate::stderr::tell;
+use super::remote;
+use quorate_base::stderr::tell;
 use quorate_exchange::jobs::{Cancellation, JobId, Task};
 use quorate_exchange::questions::Query;
+use quorate_fleet::CommandError;
+use quorate_fleet::ask::{self, Answers};
+use quorate_fleet::connection::block_on;
+use quorate_fleet::select::select;
 
 const HELP: &str = "\
 Examples:
@@ -76,7 +77,7 @@ async fn cancel(args: &Args) -> Result<Answers<Cancellation>, CommandError> {
     // Otherwise a mistyped ID would look like a success, while the real job goes on.
     let query = Query::JobTask(args.job.clone());
     let tasks: Answers<Option<Task>> =
-        remote::ask(&connected, &known.hosts, &query, None, args.wait).await?;
+        ask::ask(&connected, &known.hosts, &query, None, args.wait).await?;
     if !tasks.values().flatten().any(Option::is_some) {
         tell(remote::unanswered(&tasks));
         return Err(CommandError::failed(format!(
@@ -86,7 +87,7 @@ async fn cancel(args: &Args) -> Result<Answers<Cancellation>, CommandError> {
     }
 
     let query = Query::CancelJob { id: args.job.clone(), by: connected.by.clone() };
-    let mut answers = remote::ask(&connected, &hosts, &query, None, args.wait).await?;
+    let mut answers = ask::ask(&connected, &hosts, &query, None, args.wait).await?;
     remote::add_last_seen(&known, &mut answers);
     Ok(answers)
 }

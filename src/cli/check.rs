@@ -14,17 +14,18 @@ use serde_json::json;
 use super::flags::{self, Flag, Shared as _};
 use super::inventory::{self, Listed};
 use super::outcome::{CommandResult, Completed};
-use crate::agent::graph_file::directory::{AskedPaths, read_mcl, read_site};
-use crate::agent::graph_file::read;
-use crate::fleet::findings::{Finding, Findings, diagnostics, has_colour, template_of};
-use crate::fleet::{CommandError, idle_rules};
-use crate::stderr::tell;
+use quorate_agent::graph_file::directory::{AskedPaths, read_mcl, read_site};
+use quorate_agent::graph_file::read;
 use quorate_base::diag::{self, Diagnostic, Severity, Sources};
 use quorate_base::facts::Facts;
 use quorate_base::ident::{HostName, counted};
 use quorate_base::secrets::age::SecretFlaw;
+use quorate_base::stderr::tell;
 use quorate_engine::graph::{self, Program};
-use quorate_exchange::deploy::SITE_FILE;
+use quorate_exchange::deploys::SITE_FILE;
+use quorate_fleet::CommandError;
+use quorate_fleet::findings::{Finding, Findings, diagnostics, has_colour, template_of};
+use quorate_fleet::plan::idle_rules;
 use quorate_kinds::builtin::file::template;
 use quorate_kinds::shared::validate::set_of;
 use quorate_site::expand::{self, Memo, Roles};
@@ -106,7 +107,7 @@ pub(super) fn run(args: &Args) -> CommandResult {
 /// The path to check. For a part of a role, that is its whole site.
 fn subject(given: Option<&Path>) -> Result<PathBuf, CommandError> {
     let path = flags::site(given)?;
-    if super::puppet::is_code(&path) || crate::fleet::paths::is_program(&path) {
+    if super::puppet::is_code(&path) || quorate_fleet::paths::is_program(&path) {
         return Ok(path);
     }
     Ok(layout::site_around(&path).map_err(CommandError::failed)?.unwrap_or(path))
@@ -120,7 +121,7 @@ fn check_all(args: &Args, file: &Path) -> Result<Vec<(String, Findings)>, String
     if is_puppet {
         findings = args.puppet.compile(file)?.1;
     }
-    let is_mcl = !is_puppet && crate::fleet::paths::is_program(file);
+    let is_mcl = !is_puppet && quorate_fleet::paths::is_program(file);
     if is_mcl {
         check_mcl(file, &hosts, &mut findings)?;
     }
@@ -209,7 +210,7 @@ fn check_site<'h>(
     // With several graph files, each may export what another collects.
     if source.has_rule() && is_alone {
         let hosts = Vec::from_iter(hosts.iter().map(|host| host.host()));
-        idle_rules::of_site(&source, &hosts, &crate::agent::facts::read(), findings);
+        idle_rules::of_site(&source, &hosts, &quorate_agent::facts::read(), findings);
     }
     if is_alone {
         layout::check_unread_files(path, &source, findings);
@@ -345,7 +346,7 @@ fn read_program(
 ) -> Result<(Program, Arc<Sources>), CommandError> {
     let path = &graph_file(path, None);
     let name = path.display().to_string();
-    let text = if crate::fleet::paths::is_program(path) {
+    let text = if quorate_fleet::paths::is_program(path) {
         None
     } else {
         Some(read_graph(path).map_err(CommandError::failed)?)

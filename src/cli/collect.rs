@@ -16,17 +16,17 @@ use super::outcome::{CommandResult, Completed};
 use super::remote::Hosts;
 use super::{check, request};
 use crate::cli::connection::Connection;
-use crate::fleet::CommandError;
-use crate::fleet::connection::{Target, block_on};
-use crate::protocol::socket::{self, Accept, Accepted, Topic};
-use crate::protocol::status::Status;
+use quorate_agent::api::socket::{self, Accept, Accepted, Topic};
 use quorate_base::ident::HostName;
-use quorate_exchange::exchange::collector::Input;
-use quorate_exchange::exchange::collector::trace::{self, Explained};
-use quorate_exchange::exchange::requests::document::{self, ExportsDocument};
-use quorate_exchange::exchange::requests::{Answer, HostRow, PolicyView, Request};
-use quorate_exchange::exchange::{HostInfo, Policy, Site};
+use quorate_exchange::exports::collector::Input;
+use quorate_exchange::exports::collector::trace::{self, Explained};
+use quorate_exchange::exports::requests::document::{self, ExportsDocument};
+use quorate_exchange::exports::requests::{Answer, HostRow, PolicyView, Request};
+use quorate_exchange::exports::{HostInfo, OperatorSettings, Policy};
 use quorate_exchange::questions::Query;
+use quorate_fleet::CommandError;
+use quorate_fleet::connection::{Target, block_on};
+use quorate_protocol::status::Status;
 use quorate_template::matching::ThisHost;
 
 const EXAMPLES: &str = "\
@@ -304,7 +304,7 @@ fn explain_current_exports(
 }
 
 fn explain_files(exports: &Path, graph: &Path, host: &str) -> Result<Vec<Explained>, CommandError> {
-    let text = crate::agent::graph_file::read::read(exports).map_err(CommandError::failed)?;
+    let text = quorate_agent::graph_file::read::read(exports).map_err(CommandError::failed)?;
     let site = document::parse(&text)
         .map_err(|why| CommandError::failed(format!("{}: {why}", exports.display())))?;
     apply_rules(&site, graph, host, (&Policy::Absent, None))
@@ -328,6 +328,12 @@ fn apply_rules(
     let known = || Listed::named(&Which::default(), Some(me.host.clone()));
     let (program, _) = check::program(graph, || Ok(Listed { me: me.clone(), ..known()? }))?;
     let (hosts, policy) = (site.hosts.clone(), policy.clone());
-    let place = Arc::new(Site { complete: true, hosts, policy, proved, ..Site::default() });
+    let place = Arc::new(OperatorSettings {
+        complete: true,
+        hosts,
+        policy,
+        proved,
+        ..OperatorSettings::default()
+    });
     Ok(trace::explain(Input::new(&Arc::new(program), &me, &place, &site.exports), &[]))
 }

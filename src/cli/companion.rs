@@ -5,7 +5,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::Command;
 
-use super::request::CommandError;
+use quorate_fleet::CommandError;
 
 const PROGRAM: &str = "quorate-book";
 /// The README has the same command. With `--path`, cargo would install only one package.

@@ -15,7 +15,7 @@ use super::deploy;
 use super::outcome::{CommandResult, Completed};
 use super::request::read;
 use crate::cli::connection::Connection;
-use quorate_exchange::exchange::requests::{Answer, Request};
+use quorate_exchange::exports::requests::{Answer, Request};
 
 /// How long shell completion waits for host names, export names or deploy numbers.
 const PATIENCE: Duration = Duration::from_secs(1);

@@ -4,12 +4,12 @@ use std::path::PathBuf;
 
 use super::agents::Which;
 use super::flags::CONNECTION;
-use crate::fleet::CommandError;
-use crate::fleet::connection::portable::PortableLogin;
-use crate::fleet::connection::{Connected, Login, Target, block_on, logins, parse_name};
-use crate::fleet::recipient::Recipient;
-use crate::protocol::socket;
+use quorate_agent::api::socket;
 use quorate_cluster::requests::{Answer, Request};
+use quorate_fleet::CommandError;
+use quorate_fleet::connection::portable::PortableLogin;
+use quorate_fleet::connection::{Connected, Login, Target, block_on, logins, parse_name};
+use quorate_fleet::recipient::Recipient;
 
 /// The flags that choose a cluster.
 #[derive(clap::Args, Clone)]

@@ -6,10 +6,11 @@ use serde_json::json;
 
 use super::flags::{self, Flag, Shared as _};
 use super::outcome::{CommandResult, Completed};
-use super::remote::{self, Hosts, plain};
-use crate::fleet::connection::operator;
-use crate::stderr::tell;
+use super::remote::{self, Hosts};
+use quorate_base::stderr::tell;
 use quorate_exchange::questions::{DrainQuery, DrainState, Query};
+use quorate_fleet::ask::{Answers, plain};
+use quorate_fleet::connection::operator;
 
 const EXIT_CODES: &str = "\
 Exit codes:
@@ -170,7 +171,7 @@ fn show_new(progress: String, shown: &mut String) {
     }
 }
 
-fn sentences(answers: &remote::Answers<String>) -> String {
+fn sentences(answers: &Answers<String>) -> String {
     let texts = answers.iter().filter_map(|(host, said)| Some((host, said.clone().ok()?)));
     remote::lines(texts) + &remote::unanswered(answers)
 }

@@ -8,9 +8,9 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use super::flags::{Flag, Shared as _};
 use super::outcome::{CommandResult, Completed};
 use super::remote::{self, Hosts};
-use super::request::CommandError;
-use crate::colour::Palette;
+use quorate_base::colour::Palette;
 use quorate_exchange::questions::{CopyText, Query};
+use quorate_fleet::CommandError;
 
 const HELP: &str = "\
 Examples:

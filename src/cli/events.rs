@@ -9,18 +9,17 @@ use serde_json::{Value, json};
 
 use super::flags::{self, Flag, Shared as _};
 use super::outcome::{CommandResult, Completed};
-use super::remote::{self, Answers, Hosts, plain};
-use super::request::CommandError;
-use crate::colour::{Palette, Tone};
-use crate::fleet::UNEXPECTED_ANSWER;
-use crate::fleet::ask::NoAnswer;
-use crate::fleet::subscription::Update;
-use crate::protocol::socket;
-use crate::stderr::tell;
+use super::remote::{self, Hosts};
+use quorate_agent::api::socket;
+use quorate_base::colour::{Palette, Tone};
 use quorate_base::events::{Event, Listing, Selection, word};
 use quorate_base::ident::{HostName, counted};
+use quorate_base::stderr::tell;
 use quorate_cluster::time;
 use quorate_exchange::questions::{Feed, Query};
+use quorate_fleet::ask::{Answers, NoAnswer, plain};
+use quorate_fleet::subscription::Update;
+use quorate_fleet::{CommandError, UNEXPECTED_ANSWER};
 
 const HELP: &str = "\
 Examples:

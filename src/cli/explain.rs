@@ -9,11 +9,12 @@ use super::check;
 use super::flags::{Flag, Shared as _};
 use super::inventory::{self, Listed};
 use super::outcome::{CommandResult, Completed};
-use super::request::{CommandError, document};
-use crate::fleet::findings::Findings;
-use crate::stderr::tell;
+use super::request::document;
 use quorate_base::diag::{Diagnostic, nearest};
 use quorate_base::ident::{HostName, shown, shown_up_to};
+use quorate_base::stderr::tell;
+use quorate_fleet::CommandError;
+use quorate_fleet::findings::Findings;
 use quorate_site::expand::{self, Memo, ResourceStory, Story, VariableStory};
 
 /// The maximum length of a line, in characters. JSON has the whole values.
@@ -89,7 +90,7 @@ fn host(args: &Args) -> Result<Listed, String> {
 /// Runs the command.
 pub(super) fn run(args: &Args) -> CommandResult {
     let path = check::graph_file(&args.site, Some(&args.host));
-    let text = (!crate::fleet::paths::is_program(&path)).then(|| check::read_graph(&path));
+    let text = (!quorate_fleet::paths::is_program(&path)).then(|| check::read_graph(&path));
     let text = text.transpose().map_err(CommandError::failed)?;
     if !text.as_deref().is_none_or(expand::is_site) {
         let why = "does not start with `language`; `quorate graph` shows its resources";

@@ -10,11 +10,11 @@ use super::check;
 use super::flags::{Flag, Shared as _};
 use super::inventory::Listed;
 use super::outcome::{CommandResult, Completed};
-use crate::agent::collected_files::{CollectedFiles, RunningPicture};
-use crate::fleet::CommandError;
-use crate::protocol::socket::Topic;
+use quorate_agent::api::socket::Topic;
+use quorate_agent::collected_files::{CollectedFiles, RunningPicture};
 use quorate_engine::graph;
 use quorate_engine::picture::{self, Picture};
+use quorate_fleet::CommandError;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -127,7 +127,7 @@ pub(super) fn run(args: &Args) -> CommandResult {
 fn of_file(file: &Path, args: &Args) -> Result<Picture, CommandError> {
     let (program, sources) = if super::puppet::is_code(file) {
         let (program, findings) = args.puppet.compile(file).map_err(CommandError::failed)?;
-        crate::stderr::tell(findings.report(|_| true).1);
+        quorate_base::stderr::tell(findings.report(|_| true).1);
         (program.ok_or_else(CommandError::already_printed)?, Default::default())
     } else {
         check::program(file, || Listed::named(&args.which, None))?

@@ -6,14 +6,13 @@ use std::path::{Path, PathBuf};
 use serde_json::{Value, json};
 
 use super::outcome::{CommandResult, Completed};
-use super::request::CommandError;
-use crate::agent::jobs::{JobFolder, process, turn};
-use crate::fleet::connection::block_on;
-use crate::fleet::restore;
-use crate::installation;
-use crate::installation::removal::{self, Starter};
+use quorate_agent::installation;
+use quorate_agent::installation::removal::{self, Starter};
+use quorate_agent::jobs::{JobFolder, process, turn};
 use quorate_exchange::jobs::removal::Progress;
 use quorate_exchange::jobs::{Job, JobId};
+use quorate_fleet::connection::block_on;
+use quorate_fleet::{CommandError, restore};
 
 /// Arguments of `job`.
 #[derive(clap::Parser)]

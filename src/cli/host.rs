@@ -5,20 +5,21 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Subcommand;
 
-use super::consent::Consent;
+use super::confirmation::Confirmation;
 use super::flags::{Flag, Shared as _};
 use super::outcome::{CommandResult, Completed};
-use super::request::{CommandError, EXIT_CODES, document, read, request_change, table};
+use super::request::{EXIT_CODES, document, read, request_change, table};
 use super::settings::SettingsChange;
 use super::{add, jobs, remove};
 use crate::cli::connection::Connection;
-use crate::colour::{Palette, Tone};
+use quorate_base::colour::{Palette, Tone};
 use quorate_base::ident::HostName;
 use quorate_cluster::leader::eligible::check_vote_label;
 use quorate_cluster::time;
-use quorate_exchange::exchange::Site;
-use quorate_exchange::exchange::records::record::shown;
-use quorate_exchange::exchange::requests::{Answer, HostRow, Request};
+use quorate_exchange::exports::OperatorSettings;
+use quorate_exchange::exports::records::record::shown;
+use quorate_exchange::exports::requests::{Answer, HostRow, Request};
+use quorate_fleet::CommandError;
 use quorate_template::matching::Globs;
 
 const EXAMPLES: &str = "\
@@ -106,7 +107,7 @@ enum Verb {
         #[arg(required = true, value_name = "LABEL")]
         labels: Vec<String>,
         #[command(flatten)]
-        consent: Consent,
+        consent: Confirmation,
         #[arg(shared = Flag::Json)]
         json: bool,
         #[command(flatten)]
@@ -223,7 +224,7 @@ fn label(
     }
     let words: Vec<&str> = [host].into_iter().chain(more.iter().map(String::as_str)).collect();
     let hosts = selected(change.connection, &words)?;
-    let edit = |site: &mut Site| {
+    let edit = |site: &mut OperatorSettings| {
         // The agent rejects an invalid name.
         for host in hosts.iter().filter_map(|host| HostName::parse(host).ok()) {
             let labels = &mut site.hosts.entry(host).or_default().labels;

@@ -8,12 +8,12 @@ use serde::Deserialize;
 use super::agents::Which;
 use super::connection::Connection;
 use super::request::ask;
-use crate::agent::graph_file::read;
-use crate::protocol::socket::Topic;
-use crate::protocol::status::Status;
+use quorate_agent::api::socket::Topic;
+use quorate_agent::graph_file::read;
 use quorate_base::facts::Facts;
 use quorate_base::ident::HostName;
-use quorate_exchange::exchange::requests::{Answer, Request};
+use quorate_exchange::exports::requests::{Answer, Request};
+use quorate_protocol::status::Status;
 use quorate_site::expand::Host;
 use quorate_template::matching::ThisHost;
 
@@ -47,7 +47,7 @@ impl Listed {
 
     /// A host without labels that has the facts of this machine.
     pub(super) fn like_this_machine(name: HostName) -> Self {
-        Listed { me: ThisHost::new(name), facts: crate::agent::facts::read() }
+        Listed { me: ThisHost::new(name), facts: quorate_agent::facts::read() }
     }
 
     /// The host with this name, as the agent knows it. Without a name, the agent's own host. If

@@ -8,23 +8,23 @@ use serde_json::{Value, json};
 
 use super::flags::{self, Flag, Shared as _};
 use super::outcome::{CommandResult, Completed};
-use super::request::{CommandError, print};
+use super::request::print;
 use crate::cli::connection::Connection;
-use crate::colour::Tone;
-use crate::fleet::connection::{block_on, operator};
-use crate::fleet::progress::{interruptible, line, result_line, say};
-use crate::fleet::roll::gate::Gate;
-use crate::fleet::roll::link::{Link, SshHost};
-use crate::fleet::roll::{Roll, Row, Stage, revive};
-use crate::fleet::select::select;
-use crate::fleet::ssh::{Destination, Package};
-use crate::fleet::{EXIT_HOSTS, lock};
+use quorate_base::colour::Tone;
 use quorate_base::ident::HostName;
 use quorate_cluster::runtime::store_access;
-use quorate_exchange::deploy::Step;
 use quorate_exchange::jobs::{
     COMMAND_BYTES_MAX, Job, JobId, Outcome, PACKAGE_BYTES_MAX, Task, VERSION,
 };
+use quorate_fleet::connection::{block_on, operator};
+use quorate_fleet::progress::{interruptible, line, result_line, say};
+use quorate_fleet::roll::gate::Gate;
+use quorate_fleet::roll::link::{Link, SshHost};
+use quorate_fleet::roll::{Roll, Row, Stage, revive};
+use quorate_fleet::rollout::steps::Step;
+use quorate_fleet::select::select;
+use quorate_fleet::ssh::{Destination, Package};
+use quorate_fleet::{CommandError, EXIT_HOSTS, lock};
 
 const NOTES: &str = "\
 This command starts a job, which each host runs at most once and records in `quorate events`. Only \
@@ -451,7 +451,7 @@ impl Manner {
             (Stage::NotStarted, "not started; to go on"),
         ] {
             let hosts = hosts_in(stage);
-            if crate::fleet::roll::has_begun(rows) && !hosts.is_empty() && !self.json {
+            if quorate_fleet::roll::has_begun(rows) && !hosts.is_empty() && !self.json {
                 print(&line(hosts.join(" "), &format!("{text}, {next}")));
             }
         }

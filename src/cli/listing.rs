@@ -6,8 +6,8 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::request::table;
-use crate::colour::{Palette, Tone};
-use crate::protocol::status::{ResourceStatus, State, Status};
+use quorate_base::colour::{Palette, Tone};
+use quorate_protocol::status::{ResourceStatus, State, Status};
 
 /// A filter that limits which resources `quorate status` shows.
 #[derive(Clone, Debug, Default)]

@@ -5,10 +5,11 @@ use clap::Subcommand;
 use super::connection::Connection;
 use super::flags::{Flag, Shared as _};
 use super::outcome::{CommandResult, Completed};
-use super::request::{CommandError, EXIT_CODES, document, read, request_change, table};
+use super::request::{EXIT_CODES, document, read, request_change, table};
 use quorate_base::ident::{shown, shown_up_to};
-use quorate_exchange::deploy::progress::REASON_MAX;
-use quorate_exchange::exchange::requests::{Answer, Request};
+use quorate_exchange::deploys::progress::REASON_MAX;
+use quorate_exchange::exports::requests::{Answer, Request};
+use quorate_fleet::CommandError;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -10,8 +10,7 @@ use tracing_subscriber::field::{RecordFields, VisitOutput};
 use tracing_subscriber::fmt::FormatFields;
 use tracing_subscriber::fmt::format::{DefaultVisitor, Writer};
 
-use crate::agent;
-use crate::colour::Palette;
+use quorate_base::colour::Palette;
 use quorate_base::secrets;
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -32,7 +31,7 @@ pub(super) fn start(format: LogFormat) {
         .with_env_filter(filter)
         // Do not panic if the reader of the log has closed the pipe.
         .log_internal_errors(false)
-        .with_writer(agent::LogBuffer::default)
+        .with_writer(quorate_agent::LogBuffer::default)
         .with_target(false)
         .with_ansi(Palette::stderr().has_colour());
     match format {
@@ -91,8 +90,8 @@ fn filter(wanted: Option<&str>, format: LogFormat) -> EnvFilter {
     let default = "quorate=info,warn";
     let wanted = wanted.filter(|text| EnvFilter::try_new(text).is_ok()).unwrap_or(default);
     match format {
-        LogFormat::Text if !wanted.contains(agent::RUN_TARGET) => {
-            EnvFilter::new(format!("{wanted},{}=off", agent::RUN_TARGET))
+        LogFormat::Text if !wanted.contains(quorate_agent::RUN_TARGET) => {
+            EnvFilter::new(format!("{wanted},{}=off", quorate_agent::RUN_TARGET))
         }
         _ => EnvFilter::new(wanted),
     }
@@ -118,12 +117,12 @@ impl Write for JsonLines {
             hide(&mut object);
             (object != before).then(|| format!("{object}\n"))
         });
-        agent::LogBuffer.write_all(hidden.as_ref().map_or(line, String::as_bytes))?;
+        quorate_agent::LogBuffer.write_all(hidden.as_ref().map_or(line, String::as_bytes))?;
         Ok(line.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        agent::LogBuffer.flush()
+        quorate_agent::LogBuffer.flush()
     }
 }
 
@@ -202,7 +201,7 @@ mod tests {
                     tracing::enabled!(target: "quorate_cluster::runtime::leader", Level::DEBUG),
                     tracing::enabled!(target: "quorate_cluster::etcd_store", Level::DEBUG),
                     tracing::enabled!(target: "quorate_kinds::builtin::file", Level::DEBUG),
-                    tracing::enabled!(target: "quorate::agent::event_loop::apply", Level::DEBUG),
+                    tracing::enabled!(target: "quorate_agent::event_loop::apply", Level::DEBUG),
                 ]
             })
         };
@@ -210,12 +209,12 @@ mod tests {
         assert_eq!(shows("quorate"), [true; 4]);
         assert_eq!(shows("quorate=info"), [false; 4]);
         assert_eq!(shows("info,quorate_cluster=debug"), [true, true, false, false]);
-        assert_eq!(shows("warn,quorate::agent=debug"), [false, false, false, true]);
+        assert_eq!(shows("warn,quorate_agent=debug"), [false, false, false, true]);
     }
 
     #[test]
     fn log_filter_rejects_unknown_words() {
-        for good in ["info", "WARN", "quorate=debug", "warn", "quorate::agent=trace", "h2", "4"] {
+        for good in ["info", "WARN", "quorate=debug", "warn", "quorate_agent=trace", "h2", "4"] {
             assert!(is_directive(good), "{good}");
         }
         for wrong in ["verbose", "0", "9", "quorate:debug", "quorate=loud", "debug info", ""] {

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::fleet::paths::{has_graph, is_named_as_program};
+use quorate_fleet::paths::{has_graph, is_named_as_program};
 
 /// The flags with which mgmt fetches modules.
 #[derive(clap::Args)]

@@ -8,10 +8,10 @@ use std::process::ExitCode;
 use clap::{CommandFactory, Parser, Subcommand};
 
 use self::outcome::{CommandResult, Completed, write_stdout};
-use crate::agent::own_service::fallback;
-use crate::fleet::UNEXPECTED_ANSWER;
-use crate::stderr::tell;
+use quorate_agent::own_service::fallback;
+use quorate_base::stderr::tell;
 use quorate_exchange::questions::Query;
+use quorate_fleet::UNEXPECTED_ANSWER;
 
 mod add;
 mod agents;
@@ -23,8 +23,8 @@ mod cluster;
 mod collect;
 mod companion;
 mod complete;
+mod confirmation;
 mod connection;
-mod consent;
 mod control;
 mod copy;
 mod deploy;
@@ -249,7 +249,7 @@ fn dispatch(args: Vec<OsString>) -> CommandResult {
         Command::Login(args) => setup::login(&args),
         Command::Exec(args) => jobs::exec(&args),
         Command::Cancel(args) => cancel::run(&args),
-        Command::Facts => Completed::json(&crate::agent::facts::read().to_json()),
+        Command::Facts => Completed::json(&quorate_agent::facts::read().to_json()),
         Command::Status(args) => status::run(&args),
         Command::View(args) => view::run(&args),
         Command::Events(args) => events::run(&args),

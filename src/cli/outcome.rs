@@ -8,8 +8,8 @@ use serde::Serialize;
 
 use super::EXIT_FAILED;
 use super::request::document;
-use crate::fleet::CommandError;
-use crate::stderr::tell;
+use quorate_base::stderr::tell;
+use quorate_fleet::CommandError;
 
 /// The result of every command.
 pub(super) type CommandResult = Result<Completed, CommandError>;

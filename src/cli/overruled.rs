@@ -9,7 +9,7 @@ use clap::parser::ValueSource;
 use clap::{ArgMatches, Command};
 
 use super::flags::CONNECTION;
-use crate::installation;
+use quorate_agent::installation;
 use quorate_base::ident::shown;
 
 /// A message about a flag that has no effect.

@@ -3,13 +3,13 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::agent::puppet::program_at;
-use crate::fleet::ask::plain;
-use crate::fleet::connection::block_on;
-use crate::fleet::findings::Findings;
+use quorate_agent::puppet::program_at;
 use quorate_base::diag::{Diagnostic, Severity, Sources, Span};
 use quorate_engine::graph::Program;
 use quorate_engine::graph::catalog::{self, Splice};
+use quorate_fleet::ask::plain;
+use quorate_fleet::connection::block_on;
+use quorate_fleet::findings::Findings;
 use quorate_kinds::builtin::puppet::Worker;
 use quorate_kinds::builtin::puppet::catalog::{Installation, Problem, Setup};
 
@@ -39,7 +39,7 @@ pub(super) struct Flags {
 /// Whether a path is a manifest or an environment. What was a graph file before stays one.
 pub(super) fn is_code(path: &Path) -> bool {
     let is_manifest = !path.is_dir() && path.extension().is_some_and(|end| end == "pp");
-    (is_manifest || path.join("manifests").is_dir()) && !crate::fleet::paths::has_graph(path)
+    (is_manifest || path.join("manifests").is_dir()) && !quorate_fleet::paths::has_graph(path)
 }
 
 impl Flags {

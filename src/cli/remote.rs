@@ -8,21 +8,19 @@ use serde_json::{Value, json};
 
 use super::flags::{self, Flag, Shared as _};
 use super::outcome::{CommandResult, Completed};
-use super::request::CommandError;
 use crate::cli::connection::Connection;
-use crate::colour::Palette;
-use crate::fleet::EXIT_INTERRUPTED;
-use crate::fleet::ask::NoAnswer;
-pub(super) use crate::fleet::ask::{Answers, ask, plain};
-use crate::fleet::connection::{Target, block_on};
-use crate::fleet::known::Known;
-use crate::fleet::progress::interruptible;
-use crate::fleet::select::select;
-use crate::fleet::subscription::{Subscription, Update};
-use crate::protocol::socket;
+use quorate_agent::api::socket;
+use quorate_base::colour::Palette;
 use quorate_base::ident::HostName;
-use quorate_exchange::deploy::progress::grouped;
+use quorate_exchange::deploys::progress::grouped;
 use quorate_exchange::questions::{Feed, Query};
+use quorate_fleet::ask::{Answers, NoAnswer, ask, plain};
+use quorate_fleet::connection::{Target, block_on};
+use quorate_fleet::known::Known;
+use quorate_fleet::progress::interruptible;
+use quorate_fleet::select::select;
+use quorate_fleet::subscription::{Subscription, Update};
+use quorate_fleet::{CommandError, EXIT_INTERRUPTED};
 
 /// The flags that choose the hosts of a command.
 #[derive(clap::Args)]

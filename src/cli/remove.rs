@@ -3,20 +3,20 @@
 use std::cell::RefCell;
 use std::time::Duration;
 
+use super::confirmation::{self, Confirmation};
 use super::connection::Connection;
-use super::consent::{self, Consent};
 use super::deploy::show;
 use super::flags::{self, Flag, Shared as _};
 use super::outcome::{CommandResult, Completed};
 use super::request::{document, print};
-use crate::colour::Palette;
-use crate::fleet::connection::block_on;
-use crate::fleet::deploy::harm_text;
-use crate::fleet::progress::{confirm, interruptible, line, numbered, warn};
-use crate::fleet::removal::{Removal, Rest, Subject};
-use crate::fleet::{EXIT_HOSTS, lock};
-use crate::stderr::tell;
+use quorate_base::colour::Palette;
 use quorate_base::ident::HostName;
+use quorate_base::stderr::tell;
+use quorate_fleet::connection::block_on;
+use quorate_fleet::deploy::destructive_text;
+use quorate_fleet::progress::{confirm, interruptible, line, numbered, warn};
+use quorate_fleet::removal::{Removal, Rest, Subject};
+use quorate_fleet::{EXIT_HOSTS, lock};
 
 const HELP: &str = "\
 Examples:
@@ -53,7 +53,7 @@ pub(super) struct Args {
     #[arg(shared = Flag::Yes)]
     yes: bool,
     #[command(flatten)]
-    consent: Consent,
+    consent: Confirmation,
     /// Only show the steps
     #[arg(shared = Flag::DryRun)]
     dry_run: bool,
@@ -92,17 +92,17 @@ impl Args {
         let mut json = serde_json::json!({"v": 1, "host": host.as_str(), "steps": steps});
         let losses = removal.losses().await?;
         let harms = &losses.harms;
-        consent::add_to(&mut json, harms);
+        confirmation::add_to(&mut json, harms);
         let mut preview = numbered(&steps) + &show::undone(&losses);
         if self.dry_run {
-            preview += &harm_text::loss_lines(harms, Palette::stdout());
+            preview += &destructive_text::loss_lines(harms, Palette::stdout());
             if harms.need_consent() {
-                preview += &format!("to make these changes, pass{}\n", consent::flag(harms));
+                preview += &format!("to make these changes, pass{}\n", confirmation::flag(harms));
             }
             return Ok(Completed::text(if self.json { document(&json)? } else { preview }));
         }
 
-        tell(preview + &harm_text::loss_lines(harms, Palette::stderr()));
+        tell(preview + &destructive_text::loss_lines(harms, Palette::stderr()));
         // A confirmation of the destructive changes includes that of the removal.
         if harms.need_consent() {
             self.consent.obtain(harms, self.yes, self.json).await?;

@@ -6,16 +6,16 @@ use std::sync::Arc;
 use serde::Serialize;
 use tokio::sync::watch;
 
-use crate::agent::exchange::read_all;
-use crate::agent::requests::site::SiteRequests;
 use crate::cli::connection::Connection;
-use crate::colour;
-pub(super) use crate::fleet::CommandError;
-use crate::fleet::connection::{Target, block_on};
-use crate::fleet::known::{Known, silent};
-use crate::fleet::recipient::of_site;
-use crate::protocol::socket::Topic;
-use quorate_exchange::exchange::requests::{Answer, Request};
+use quorate_agent::api::socket::Topic;
+use quorate_agent::exchange::read_all;
+use quorate_agent::requests::operator_settings::SettingsRequests;
+use quorate_base::colour;
+use quorate_exchange::exports::requests::{Answer, Request};
+use quorate_fleet::CommandError;
+use quorate_fleet::connection::{Target, block_on};
+use quorate_fleet::known::{Known, silent};
+use quorate_fleet::recipient::of_site;
 
 /// The exit codes of commands that use this module.
 pub(super) const EXIT_CODES: &str = "\
@@ -40,7 +40,7 @@ pub(super) fn read(connection: &Connection, request: &Request) -> Result<Answer,
         let settings = Known::read(&*store).await?.site_of_agents();
         let (granted, convergence) =
             (watch::channel(Arc::new(settings)).1, watch::Sender::default());
-        let requests = SiteRequests { store, cluster: None, granted, convergence };
+        let requests = SettingsRequests { store, cluster: None, granted, convergence };
         of_site(requests.answer(request.clone()).await)
     })
 }
@@ -52,7 +52,7 @@ pub(super) fn exports(connection: &Connection) -> Result<String, CommandError> {
     }
     block_on(async {
         let exports = read_all(&*connection.open().await?.store).await.map_err(silent)?;
-        Ok(quorate_exchange::exchange::requests::document::write(&exports))
+        Ok(quorate_exchange::exports::requests::document::write(&exports))
     })
 }
 

@@ -9,12 +9,13 @@ use clap::{Subcommand, ValueEnum};
 use super::flags::{self, Flag, Shared as _};
 use super::logging::{self, LogFormat};
 use super::outcome::{CommandResult, Completed};
-use crate::agent::{self, ClusterSettings, Converged, Input, MetricsSettings, Settings};
-use crate::fleet::{CommandError, once};
+use quorate_agent::{Converged, Input, MetricsSettings, Settings};
 use quorate_base::duration::DurationError;
 use quorate_base::ident::HostName;
 use quorate_cluster::records::timers::Timers;
-use quorate_exchange::deploy::SITE_FILE;
+use quorate_cluster::runtime::ClusterSettings;
+use quorate_exchange::deploys::SITE_FILE;
+use quorate_fleet::{CommandError, once};
 
 const HELP: &str = "\
 Examples:
@@ -30,7 +31,7 @@ agent creates or joins a cluster if you pass --seeds, --ideal-cluster-size, --cl
 --server-urls. Otherwise, the agent runs without a cluster. A new agent that runs as root and \
 applies deploys uses TLS, unless you write a URL with http://.
 
-The variable QUORATE_LOG filters the log, as in `warn,quorate::agent=debug`.
+The variable QUORATE_LOG filters the log, as in `warn,quorate_agent=debug`.
 
 Exit codes:
   0    the agent was stopped, or it converged without a problem
@@ -415,9 +416,9 @@ pub(super) fn run(args: Args, variables: Vec<(String, String)>) -> CommandResult
         tracing::warn!("{warning}");
     }
     match settings(args, variables) {
-        Ok(settings) => Ok(Completed::default().with_code(agent::run(settings))),
+        Ok(settings) => Ok(Completed::default().with_code(quorate_agent::run(settings))),
         Err(refusal) => {
-            agent::own_service::fallback::note_failure(&refusal);
+            quorate_agent::own_service::fallback::note_failure(&refusal);
             Err(CommandError::usage(refusal))
         }
     }
@@ -426,7 +427,7 @@ pub(super) fn run(args: Args, variables: Vec<(String, String)>) -> CommandResult
 /// Converts the options to settings, or returns an error message.
 fn settings(args: Args, variables: Vec<(String, String)>) -> Result<Settings, String> {
     let host = host_name(args.hostname.as_deref())
-        .map_err(|refusal| agent::as_given(&variables, &refusal))?;
+        .map_err(|refusal| quorate_agent::as_given(&variables, &refusal))?;
     let insecure_network = args.insecure_network;
     let usual = args.mgmt.metrics().then_some(super::listen::DEFAULT_ADDRESS);
     let metrics = args.prometheus_listen.or(usual);
@@ -435,7 +436,7 @@ fn settings(args: Args, variables: Vec<(String, String)>) -> Result<Settings, St
     let timers = Timers::new(args.etcd_heartbeat, args.etcd_election).map_err(|e| e.to_string())?;
     // Standard input and pipes can be read only once, so do not reload them.
     let follow = !args.no_watch
-        && !args.file().is_some_and(|file| agent::graph_file::read::is_stream(&file));
+        && !args.file().is_some_and(|file| quorate_agent::graph_file::read::is_stream(&file));
     let clustered = !args.seeds.is_empty()
         || args.ideal_cluster_size.is_some()
         || !args.client_urls.is_empty()
@@ -475,7 +476,7 @@ fn settings(args: Args, variables: Vec<(String, String)>) -> Result<Settings, St
             FrontEnd::Yaml { file } if file.join(SITE_FILE).is_file() => {
                 Input::Yaml(file.join(SITE_FILE))
             }
-            FrontEnd::Yaml { file } if crate::fleet::paths::is_program(&file) => Input::Mcl(file),
+            FrontEnd::Yaml { file } if quorate_fleet::paths::is_program(&file) => Input::Mcl(file),
             FrontEnd::Yaml { file } => Input::Yaml(file),
             FrontEnd::Lang { path, downloads } => {
                 downloads.reject()?;

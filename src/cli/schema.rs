@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use super::outcome::{CommandResult, Completed};
-use crate::fleet::CommandError;
+use quorate_fleet::CommandError;
 use quorate_site::yaml;
 
 const EXAMPLES: &str = "\

@@ -3,26 +3,27 @@
 
 use std::path::Path;
 
+use super::confirmation::Confirmation;
 use super::connection::Connection;
-use super::consent::Consent;
-use super::request::{CommandError, document};
-use crate::colour::Palette;
-use crate::fleet::connection::{Target, block_on};
-use crate::fleet::deploy::check::check_settings;
-use crate::fleet::deploy::harm_text;
-use crate::fleet::known::Known;
-use crate::fleet::progress::warn;
-use crate::fleet::recipient::Recipient;
-use crate::protocol::socket;
-use crate::stderr::tell;
+use super::request::document;
+use quorate_agent::api::socket;
+use quorate_base::colour::Palette;
+use quorate_base::stderr::tell;
 use quorate_cluster::requests as cluster;
-use quorate_exchange::exchange::Site;
-use quorate_exchange::exchange::requests::{Answer, Request};
+use quorate_exchange::exports::OperatorSettings;
+use quorate_exchange::exports::requests::{Answer, Request};
+use quorate_fleet::CommandError;
+use quorate_fleet::connection::{Target, block_on};
+use quorate_fleet::deploy::destructive_text;
+use quorate_fleet::known::Known;
+use quorate_fleet::plan::check::check_settings;
+use quorate_fleet::progress::warn;
+use quorate_fleet::recipient::Recipient;
 
 /// A change of the cluster's settings.
 pub(super) struct SettingsChange<'a> {
     pub(super) connection: &'a Connection,
-    pub(super) consent: &'a Consent,
+    pub(super) consent: &'a Confirmation,
     pub(super) json: bool,
 }
 
@@ -31,7 +32,7 @@ impl SettingsChange<'_> {
     /// Returns the output of the command.
     pub(super) fn make(
         &self,
-        edit: impl FnOnce(&mut Site),
+        edit: impl FnOnce(&mut OperatorSettings),
         requests: Vec<Request>,
     ) -> Result<String, CommandError> {
         let said = block_on(async {
@@ -52,16 +53,16 @@ impl SettingsChange<'_> {
     async fn make_in_cluster(
         &self,
         target: Target,
-        edit: impl FnOnce(&mut Site),
+        edit: impl FnOnce(&mut OperatorSettings),
         requests: Vec<Request>,
     ) -> Result<String, CommandError> {
         let connected = self.connection.login().open(target).await?;
         connected.announce();
         let known = Known::read(&*connected.store).await?;
-        let mut next = Site::clone(&known.site);
+        let mut next = OperatorSettings::clone(&known.site);
         edit(&mut next);
         let checked = check_settings(&*connected.store, known, next).await?;
-        tell(harm_text::loss_lines(&checked.harms, Palette::stderr()));
+        tell(destructive_text::loss_lines(&checked.harms, Palette::stderr()));
         self.consent.obtain(&checked.harms, false, self.json).await?;
 
         // The withdrawals come first, because a repeated command would no longer find them. They

@@ -8,18 +8,18 @@ use serde_json::json;
 
 use super::flags::{self, Flag, Shared as _};
 use super::outcome::{CommandResult, Completed};
-use super::request::CommandError;
-use crate::fleet::ask::plain;
-use crate::fleet::connection::{self, block_on, parse_name};
-use crate::fleet::invitation::Invitation;
-use crate::fleet::progress::{interruptible, line};
-use crate::fleet::setup::{SIZE, Setup};
-use crate::fleet::summary::Summary;
-use crate::installation::state_dir;
-use crate::protocol::socket;
+use quorate_agent::api::socket;
+use quorate_agent::installation::state_dir;
 use quorate_base::ident::HostName;
 use quorate_cluster::requests::{Answer, Request};
 use quorate_cluster::runtime::{first_line, secret_line};
+use quorate_fleet::CommandError;
+use quorate_fleet::ask::plain;
+use quorate_fleet::connection::{self, block_on, parse_name};
+use quorate_fleet::invitation::Invitation;
+use quorate_fleet::progress::{interruptible, line};
+use quorate_fleet::setup::{SIZE, Setup};
+use quorate_fleet::summary::Summary;
 
 const NOTES: &str = "\
 Run this command as root. It installs etcd and the quorate service if they are missing, writes \
@@ -218,7 +218,7 @@ pub(super) fn init(args: &Init) -> CommandResult {
 
 fn next_steps(host: &str, uses: u16) -> Option<String> {
     let folder = state_dir(&HostName::parse(host).ok()?);
-    let urls = crate::protocol::status::ask(&folder).ok()?.cluster?.members.pop()?.client;
+    let urls = quorate_agent::api::status::ask(&folder).ok()?.cluster?.members.pop()?.client;
     let invite = |request| match socket::ask_cluster(&folder, &request).ok()? {
         Answer::Token(made) => Some(Invitation::new(&made.token, &urls).ok()?.text()),
         _ => None,

@@ -5,10 +5,10 @@ use clap::Subcommand;
 use super::agents::Which;
 use super::flags::{Flag, Shared as _};
 use super::outcome::{CommandResult, Completed};
-use crate::fleet::CommandError;
 use quorate_cluster::StartError;
 pub(super) use quorate_cluster::runtime::state_folder::reset;
 use quorate_cluster::runtime::state_folder::reset::Keep;
+use quorate_fleet::CommandError;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -7,18 +7,19 @@ use serde_json::Value;
 use super::flags::{Flag, Shared as _};
 use super::listing::{self, Filter, or_dash, replace_control_characters};
 use super::outcome::{CommandResult, Completed};
-use super::remote::{self, Answers, Hosts, plain};
-use super::request::{CommandError, table};
+use super::remote::{self, Hosts};
+use super::request::table;
 use super::watch;
-use crate::colour::{Palette, Tone};
-use crate::fleet::known::Known;
-use crate::protocol::socket::{self, Topic};
-use crate::protocol::status::{
-    ClusterView, MemberView, Problem, State, Status, StoreState, with_reports,
-};
+use quorate_agent::api::socket::{self, Topic};
+use quorate_agent::api::status::with_reports;
+use quorate_base::colour::{Palette, Tone};
 use quorate_base::ident::{HostName, counted};
 use quorate_cluster::Role;
 use quorate_exchange::questions::Query;
+use quorate_fleet::CommandError;
+use quorate_fleet::ask::{Answers, plain};
+use quorate_fleet::known::Known;
+use quorate_protocol::status::{ClusterView, MemberView, Problem, State, Status, StoreState};
 use quorate_protocol::verdict::{
     HostProblem, HostVerdict, ProblemKind, Purpose, WaitCause, WaitReason,
 };

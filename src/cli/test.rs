@@ -8,9 +8,9 @@ use serde_json::json;
 use super::companion;
 use super::flags::{Flag, Shared as _};
 use super::outcome::CommandResult;
-use super::request::CommandError;
 use super::trial::{Bundle, NodeFlags};
-use crate::stderr::tell;
+use quorate_base::stderr::tell;
+use quorate_fleet::CommandError;
 
 const HELP: &str = "\
 Examples:

@@ -13,12 +13,12 @@ use serde_json::{Value as Json, json};
 use super::apply::{program_of, program_with_sources};
 use super::cluster::token::parse_label;
 use super::inventory::{self, Listed};
-use super::request::CommandError;
-use crate::fleet::ask::plain;
-use crate::fleet::deploy::source;
-use crate::stderr::tell;
 use quorate_base::facts::Facts;
 use quorate_base::ident::HostName;
+use quorate_base::stderr::tell;
+use quorate_fleet::CommandError;
+use quorate_fleet::ask::plain;
+use quorate_fleet::deploy::source;
 use quorate_kinds::builtin;
 use quorate_site::expand::Story;
 use quorate_template::matching::ThisHost;
@@ -76,7 +76,7 @@ fn parse_secret(text: &str) -> Result<(String, PathBuf), &'static str> {
 
 /// A host with the facts that its node will probably have.
 pub(super) fn as_node(me: ThisHost) -> Listed {
-    let mut facts = crate::agent::facts::read().to_json();
+    let mut facts = quorate_agent::facts::read().to_json();
     facts["os"] = "debian".into();
     facts["os_version"] = "13".into();
     facts["os_codename"] = "trixie".into();

@@ -6,8 +6,9 @@ use serde_json::json;
 
 use super::flags::{Flag, Shared as _};
 use super::outcome::{CommandResult, Completed};
-use super::remote::{self, Hosts, plain};
+use super::remote::{self, Hosts};
 use quorate_exchange::questions::{Decision, Query, WaitingUndo};
+use quorate_fleet::ask::plain;
 
 const HELP: &str = "\
 Examples:

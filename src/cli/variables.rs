@@ -3,9 +3,9 @@
 
 use clap::{Command, CommandFactory};
 
-use crate::agent::graph_file::handover;
-use crate::agent::own_service::{check, fallback};
-use crate::agent::temporary_state::STATE_DIR_VARIABLE;
+use quorate_agent::graph_file::handover;
+use quorate_agent::own_service::{check, fallback};
+use quorate_agent::temporary_state::STATE_DIR_VARIABLE;
 use quorate_base::diag;
 use quorate_base::ident::shown;
 use quorate_machine::process::environment::AGENT_VARIABLE;

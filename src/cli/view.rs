@@ -19,9 +19,9 @@ use super::companion;
 use super::connection::Connection;
 use super::flags::{Flag, Shared as _};
 use super::outcome::{CommandResult, Completed};
-use crate::fleet::CommandError;
-use crate::fleet::connection::{Connected, block_on, portable};
-use crate::fleet::view::View;
+use quorate_fleet::CommandError;
+use quorate_fleet::connection::{Connected, block_on, portable};
+use quorate_fleet::view::View;
 
 /// The version of the lines between the two programs.
 const VERSION: u32 = 1;

@@ -13,12 +13,13 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::listing::now_ms;
 use super::outcome::{CommandResult, Completed};
-use super::remote::{Answers, Hosts};
+use super::remote::Hosts;
 use super::status::{Answer, View};
-use crate::fleet::CommandError;
-use crate::protocol::socket::{self, Topic};
-use crate::stderr::tell;
+use quorate_agent::api::socket::{self, Topic};
+use quorate_base::stderr::tell;
 use quorate_exchange::questions::Feed;
+use quorate_fleet::CommandError;
+use quorate_fleet::ask::Answers;
 
 /// The maximum number of bytes in one status. The agent sends each status as one line of JSON. The
 /// limit is enough for several hundred thousand resources.

@@ -5,9 +5,8 @@ use std::net::TcpListener;
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, UNIX_EPOCH};
 
-use quorate::kind::Outcome;
-use quorate::kind::default_retry::Pace;
-use quorate::scheduler::{Command, Engine, Event, Options, Timestamp};
+use quorate_engine::scheduler::{Command, Engine, Event, Options, Timestamp};
+use quorate_kinds::kind::{Outcome, Pace};
 use support::{Agent, Site, State, StatusExt};
 
 /// A file whose directory is missing. With `poll`, no event reports the arrival of the directory.

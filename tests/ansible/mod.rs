@@ -7,11 +7,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate::expand::{Files, Host, Memo, Roles, Source};
-use quorate::facts::Facts;
 use quorate::ident::HostName;
-use quorate::matching::ThisHost;
-use quorate::spec::Value;
+use quorate_base::facts::Facts;
+use quorate_base::spec::Value;
+use quorate_site::expand::{Files, Host, Memo, Roles, Source};
+use quorate_template::ThisHost;
 
 const SITE: &str = "language: 3
 graph: g

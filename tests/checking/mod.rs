@@ -95,7 +95,7 @@ fn sites_below(folder: &Path, found: &mut Vec<PathBuf>) {
         if path.is_dir() {
             sites_below(&path, found);
         } else if path.extension().is_some_and(|extension| extension == "yaml")
-            && quorate::expand::is_site(&fs::read_to_string(&path).expect("a text"))
+            && quorate_site::expand::is_site(&fs::read_to_string(&path).expect("a text"))
         {
             found.push(path);
         }

@@ -4,8 +4,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
-use quorate::cluster::etcd_store::{Access, ChannelOptions, Endpoints, EtcdStore};
-use quorate::store::Store;
+use quorate_base::store::Store;
+use quorate_cluster::etcd_store::{Access, ChannelOptions, Endpoints, EtcdStore};
 use serde_json::{Value, json};
 use support::{PROGRAM, Said, wait_with};
 

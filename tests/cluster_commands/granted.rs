@@ -5,8 +5,8 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 
 use nix::sys::signal::Signal;
-use quorate::cluster::etcd_store::{Access, Endpoints, EtcdStore};
-use quorate::store::{LeaseId, Op, Store, StoreError, Txn};
+use quorate_base::store::{LeaseId, Op, Store, StoreError, Txn};
+use quorate_cluster::etcd_store::{Access, Endpoints, EtcdStore};
 use serde_json::Value;
 use support::{Said, wait_with};
 
@@ -164,7 +164,7 @@ fn deny(late: &Host, hosts: &[Host], runtime: &tokio::runtime::Runtime) {
     wait("the permission is revoked", || {
         let own = put("x/default/file/h4/more", b"{}");
         match runtime.block_on(late_store.txn(Txn { when: Vec::new(), then: vec![own] })) {
-            Err(StoreError::Refused(quorate::store::Rejection::PermissionDenied(_))) => Ok(()),
+            Err(StoreError::Refused(quorate_base::store::Rejection::PermissionDenied(_))) => Ok(()),
             other => Err(format!("{other:?}")),
         }
     });

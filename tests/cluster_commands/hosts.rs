@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use nix::sys::signal::Signal;
-use quorate::cluster::requests::{Answer, Request};
-use quorate::protocol::socket::ask_cluster;
+use quorate_agent::api::socket::ask_cluster;
+use quorate_cluster::requests::{Answer, Request};
 use serde_json::Value;
 use support::etcd::{etcd, ports};
 use support::writer::Writer;

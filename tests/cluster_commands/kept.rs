@@ -4,8 +4,8 @@
 use std::path::Path;
 use std::time::Duration;
 
-use quorate::cluster::etcd_store::{Endpoints, EtcdStore};
-use quorate::store::{Op, Store, Txn};
+use quorate_base::store::{Op, Store, Txn};
+use quorate_cluster::etcd_store::{Endpoints, EtcdStore};
 use serde_json::Value;
 use support::{Said, wait_with};
 

@@ -4,9 +4,9 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
-use quorate::cluster::requests::{Answer, Request};
-use quorate::cluster::tls::succession::{Stage, Step};
-use quorate::protocol::socket::ask_cluster;
+use quorate_agent::api::socket::ask_cluster;
+use quorate_cluster::requests::{Answer, Request};
+use quorate_cluster::tls::succession::{Stage, Step};
 use support::etcd::etcd;
 use support::{PROGRAM, wait_for};
 

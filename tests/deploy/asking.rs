@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
-use quorate::store::Store as _;
+use quorate_base::store::Store as _;
 use serde_json::Value;
 use support::{PROGRAM, Said, wait_for, wait_with};
 

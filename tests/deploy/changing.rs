@@ -124,14 +124,17 @@ fn plan_shows_what_a_dropped_export_removes_elsewhere() {
 fn small_deploy_is_one_transaction_without_a_lock() {
     let cluster = Cluster::before_second_deploy();
     let (_, written) = cluster.written_during(|| cluster.deploy(&[]).exits(0));
-    assert_eq!(written, [quorate::deploy::data_key(2, 0), quorate::deploy::key(2)]);
+    assert_eq!(
+        written,
+        [quorate_exchange::deploys::data_key(2, 0), quorate_exchange::deploys::key(2)]
+    );
 }
 
 #[test]
 #[ignore = "needs etcd"]
 fn damaged_previous_deploy_does_not_prevent_the_next() {
     let cluster = Cluster::before_second_deploy();
-    let damaged = vec![(quorate::deploy::data_key(1, 0), b"damaged".to_vec())];
+    let damaged = vec![(quorate_exchange::deploys::data_key(1, 0), b"damaged".to_vec())];
     cluster.with_store(|store| async move { put(&store, damaged).await });
     cluster.deploy(&[]).exits(0);
     cluster.all_have("motd", "two");

@@ -7,9 +7,9 @@ use std::future::Future;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use quorate::cluster::etcd_store::{Endpoints, EtcdStore};
-use quorate::deploy;
-use quorate::store::{Change, Op, Store, Txn};
+use quorate_base::store::{Change, Op, Store, Txn};
+use quorate_cluster::etcd_store::{Endpoints, EtcdStore};
+use quorate_exchange::deploys;
 use serde_json::Value;
 use support::host::{Host, healthy};
 use support::{Agent, PROGRAM, Said, StatusExt, wait_with};
@@ -269,12 +269,12 @@ impl Cluster {
     /// metadata record exists. The second list has the deploys whose data exists.
     pub(crate) fn stored(&self) -> [Vec<u64>; 2] {
         self.with_store(|store| async move {
-            let records = store.keys(&deploy::prefix()).await.expect("etcd answers").entries;
-            let data = store.keys(&deploy::data_prefix(None)).await.expect("etcd answers").entries;
+            let records = store.keys(&deploys::prefix()).await.expect("etcd answers").entries;
+            let data = store.keys(&deploys::data_prefix(None)).await.expect("etcd answers").entries;
             let mut data: Vec<u64> =
-                data.iter().filter_map(|one| Some(deploy::data_of(&one.key)?.0)).collect();
+                data.iter().filter_map(|one| Some(deploys::data_of(&one.key)?.0)).collect();
             data.dedup();
-            [records.iter().filter_map(|one| deploy::id_of(&one.key)).collect(), data]
+            [records.iter().filter_map(|one| deploys::id_of(&one.key)).collect(), data]
         })
     }
 
@@ -325,17 +325,17 @@ pub(crate) async fn put(store: &EtcdStore, all: Vec<(String, Vec<u8>)>) {
 
 /// The keys and values that `quorate deploy` would write to deploy these files.
 pub(crate) fn records(id: u64, files: &[(&str, &str)]) -> Vec<(String, Vec<u8>)> {
-    let file = |(path, text): &(&str, &str)| deploy::SourceFile {
+    let file = |(path, text): &(&str, &str)| deploys::SourceFile {
         path: (*path).to_owned(),
         executable: false,
         bytes: text.as_bytes().to_vec(),
     };
-    let directory = deploy::Directory::new(files.iter().map(file).collect()).expect("valid files");
+    let directory = deploys::Directory::new(files.iter().map(file).collect()).expect("valid files");
     let (data, count) = (directory.data(), files.len() as u64);
-    assert!(data.len() <= deploy::PIECE_BYTES, "one piece");
+    assert!(data.len() <= deploys::PIECE_BYTES, "one piece");
     let size = data.len() as u64;
-    let record = deploy::DeployRecord::new(directory.sha256(), size, count, "test@h1", 1);
-    vec![(deploy::data_key(id, 0), data.to_vec()), (deploy::key(id), record.encode())]
+    let record = deploys::DeployRecord::new(directory.sha256(), size, count, "test@h1", 1);
+    vec![(deploys::data_key(id, 0), data.to_vec()), (deploys::key(id), record.encode())]
 }
 
 /// Returns `count` pseudo-random bytes.

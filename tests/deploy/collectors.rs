@@ -3,11 +3,11 @@
 
 use std::fs;
 
-use quorate::exchange::acks::{self, Request};
-use quorate::exchange::convergence::ConvergenceRecord;
-use quorate::exchange::records::keys;
 use quorate::ident::HostName;
-use quorate::store::{Change, Op, Store as _, Txn};
+use quorate_base::store::{Change, Op, Store as _, Txn};
+use quorate_exchange::exports::acks::{self, Request};
+use quorate_exchange::exports::convergence::ConvergenceRecord;
+use quorate_exchange::exports::records::keys;
 use support::wait_for;
 
 use crate::deploy::cluster::Cluster;

@@ -4,9 +4,9 @@
 
 use std::fs;
 
-use quorate::protocol::socket;
-use quorate::protocol::status::verdict::WaitCause;
-use quorate::questions::{DrainQuery, Query};
+use quorate_agent::api::socket;
+use quorate_exchange::questions::{DrainQuery, Query};
+use quorate_protocol::verdict::WaitCause;
 use support::{Said, quorate, wait_for};
 
 use crate::deploy::cluster::Cluster;

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use nix::sys::signal::Signal;
-use quorate::cluster::etcd_store::{Access, Endpoints, EtcdStore};
-use quorate::store::{Change, Op, Store as _, Txn};
+use quorate_base::store::{Change, Op, Store as _, Txn};
+use quorate_cluster::etcd_store::{Access, Endpoints, EtcdStore};
 use support::host::{Host, healthy};
 use support::{Agent, PROGRAM, Role, Said, Site};
 

@@ -1,11 +1,11 @@
 //! Tests deploys and jobs in a cluster whose agents are of different generations.
 
-use quorate::deploy::{self, DeployRecord};
-use quorate::exchange::convergence::ConvergenceRecord;
-use quorate::exchange::records::keys;
 use quorate::ident::HostName;
-use quorate::store::Store as _;
+use quorate_base::store::Store as _;
 use quorate_cluster::records::keys::PerHost;
+use quorate_exchange::deploys::{self, DeployRecord};
+use quorate_exchange::exports::convergence::ConvergenceRecord;
+use quorate_exchange::exports::records::keys;
 use quorate_exchange::generation::GENERATION;
 use support::{PROGRAM, Said};
 
@@ -83,7 +83,7 @@ fn agent_keeps_its_deploy_if_the_next_is_too_new() {
     let mut entries = records(3, &[("site.yaml", &cluster.fill(&site("h3")))]);
     let mut for_h3 = DeployRecord::decode(&entries[1].1).unwrap();
     for_h3.on = Some(vec!["h3".to_owned()]);
-    entries[1] = (deploy::key(3), for_h3.encode());
+    entries[1] = (deploys::key(3), for_h3.encode());
     cluster.with_store(|store| async move { put(&store, entries).await });
     cluster.gets("h3", "motd", "new");
 

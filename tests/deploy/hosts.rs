@@ -1,8 +1,8 @@
 //! Tests with hosts that are offline during a deploy, or that restart after a deploy.
 
 use nix::sys::signal::Signal;
-use quorate::exchange::records::keys;
-use quorate::store::Change;
+use quorate_base::store::Change;
+use quorate_exchange::exports::records::keys;
 use support::StatusExt;
 
 use crate::deploy::cluster::Cluster;

@@ -65,12 +65,12 @@ fn collected_file_moves_with_its_export() {
 }
 
 /// Deletes the exports of a host, as the end of their lease does.
-async fn expire(store: &impl quorate::store::Store, host: &str) {
+async fn expire(store: &impl quorate_base::store::Store, host: &str) {
     let all = store.keys("/quorate/1/x/").await.expect("etcd answers").entries;
     let own = all.into_iter().filter(|entry| entry.key.contains(&format!("/{host}/")));
-    let then = Vec::from_iter(own.map(|entry| quorate::store::Op::Delete { key: entry.key }));
+    let then = Vec::from_iter(own.map(|entry| quorate_base::store::Op::Delete { key: entry.key }));
     assert!(!then.is_empty());
-    store.txn(quorate::store::Txn { when: Vec::new(), then }).await.expect("etcd answers");
+    store.txn(quorate_base::store::Txn { when: Vec::new(), then }).await.expect("etcd answers");
 }
 
 #[test]

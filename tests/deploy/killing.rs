@@ -4,8 +4,8 @@ use std::fs;
 use std::process::Stdio;
 use std::time::Instant;
 
-use quorate::deploy;
-use quorate::store::Store;
+use quorate_base::store::Store;
+use quorate_exchange::deploys;
 use support::{Agent, StatusExt, wait_with};
 
 use crate::deploy::cluster::{Cluster, noise};
@@ -99,7 +99,7 @@ mod timing {
         let mut command = cluster.command(&[cluster.directory().to_str().unwrap()]);
         let mut upload = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
         cluster.with_store(|store| async move {
-            let pieces = deploy::data_prefix(Some(2));
+            let pieces = deploys::data_prefix(Some(2));
             while store.keys(&pieces).await.expect("etcd answers").entries.is_empty() {
                 assert!(matches!(upload.try_wait(), Ok(None)), "it ended before its first write");
             }
@@ -117,7 +117,7 @@ mod timing {
         let [records, data] = cluster.stored();
         assert_eq!((&records, &data), (&vec![1, 2], &vec![1, 2]));
         let pieces = cluster.with_store(|store| async move {
-            store.keys(&deploy::data_prefix(Some(2))).await.expect("etcd answers").entries.len()
+            store.keys(&deploys::data_prefix(Some(2))).await.expect("etcd answers").entries.len()
         });
         assert_eq!(pieces, 1, "the others are removed");
     }

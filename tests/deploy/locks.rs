@@ -3,9 +3,9 @@
 
 use std::fs;
 
-use quorate::locks;
-use quorate::protocol::status::verdict::WaitCause;
-use quorate::store::Change;
+use quorate_base::store::Change;
+use quorate_exchange::locks;
+use quorate_protocol::verdict::WaitCause;
 use serde_json::json;
 use support::{Said, Site, StatusExt as _, wait_with};
 

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-use quorate::protocol::socket::{self, Accept};
+use quorate_agent::api::socket::{self, Accept};
 use support::StatusExt;
 use support::etcd::etcd;
 

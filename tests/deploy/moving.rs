@@ -66,7 +66,7 @@ fn typo_deletes_no_export_of_an_offline_host() {
     database_on(&cluster, "h33");
     cluster.deploy(&[]).says("run `quorate exports purge --from h2`");
     let stored = cluster.with_store(async |store| {
-        quorate::store::Store::range(&store, "/quorate/1/x/default/value/h2/").await.unwrap()
+        quorate_base::store::Store::range(&store, "/quorate/1/x/default/value/h2/").await.unwrap()
     });
     assert_eq!(stored.entries.len(), 1);
 

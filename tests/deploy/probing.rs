@@ -4,7 +4,7 @@ use std::fs;
 use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
 
-use quorate::store::Change;
+use quorate_base::store::Change;
 use support::web_server::WebServer;
 
 use crate::deploy::sites::site;

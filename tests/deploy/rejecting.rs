@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use quorate::protocol::status::verdict::ProblemKind;
+use quorate_protocol::verdict::ProblemKind;
 
 use crate::deploy::cluster::{Cluster, put, records};
 use crate::deploy::verdicts::status_code;

@@ -9,12 +9,12 @@ use std::path::Path;
 use proptest::prelude::*;
 use proptest::strategy::ValueTree as _;
 use proptest::test_runner::TestRunner;
-use quorate::deploy::sealed::Sealed;
-use quorate::deploy::{self, Directory};
-use quorate::facts::{self, Facts, FactsRecord};
 use quorate::ident::HostName;
-use quorate::seal::PrivateKey;
-use quorate::store::Store as _;
+use quorate_base::facts::{self, Facts, FactsRecord};
+use quorate_base::seal::PrivateKey;
+use quorate_base::store::Store as _;
+use quorate_exchange::deploys::sealed::Sealed;
+use quorate_exchange::deploys::{self, Directory};
 use support::age::Age;
 use support::host::Host;
 use support::{StatusExt as _, wait_for};
@@ -286,8 +286,8 @@ fn facts_never_make_a_host_a_reader() {
     store_facts(&cluster, "h3", &FactsRecord { language: 2, facts });
     site(&cluster, &secret_site("two"));
     cluster.deploy(&[&age.flag(), "--wait", "0"]).says("deploy 2  stored");
-    let data =
-        cluster.with_store(|store| async move { store.range(&deploy::data_prefix(Some(2))).await });
+    let data = cluster
+        .with_store(|store| async move { store.range(&deploys::data_prefix(Some(2))).await });
     let data = data.expect("etcd answers").entries.into_iter().flat_map(|it| it.value).collect();
     let sealed = Sealed::of(&Directory::decode(data).expect("a deploy"));
     let opens = |owner: &str, claimed: &str| {

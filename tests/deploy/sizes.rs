@@ -2,8 +2,8 @@
 
 use std::fs::{self, File};
 
-use quorate::deploy::{self, BYTES_MAX, DeployRecord};
-use quorate::store::Store;
+use quorate_base::store::Store;
+use quorate_exchange::deploys::{self, BYTES_MAX, DeployRecord};
 use serde_json::Value;
 
 use crate::deploy::cluster::{Cluster, noise, put, records};
@@ -49,13 +49,13 @@ fn newest_50_deploys_stay_and_can_be_restored() {
     cluster.all_have("motd", "9999");
     // Change the records so that each unused deploy seems to have a size of 20 MiB.
     cluster.with_store(|store| async move {
-        let found = store.range(&deploy::prefix()).await.expect("etcd answers").entries;
+        let found = store.range(&deploys::prefix()).await.expect("etcd answers").entries;
         let large = |value: &[u8]| {
             let record = DeployRecord::decode(value).expect("a record");
             DeployRecord { size: 20 << 20, ..record }.encode()
         };
         let others =
-            found.iter().filter(|one| deploy::id_of(&one.key).is_some_and(|id| id != 9_999));
+            found.iter().filter(|one| deploys::id_of(&one.key).is_some_and(|id| id != 9_999));
         put(&store, others.map(|one| (one.key.clone(), large(&one.value))).collect()).await;
     });
     cluster.write("files/motd", "after");

@@ -3,9 +3,9 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
-use quorate::deploy;
-use quorate::exchange::records::keys;
 use quorate::ident::HostName;
+use quorate_exchange::deploys;
+use quorate_exchange::exports::records::keys;
 use support::{PROGRAM, Said};
 
 use crate::deploy::cluster::{Cluster, put, records};
@@ -72,7 +72,7 @@ fn damaged_deploy_is_rolled_back_and_a_failed_one_is_listed() {
     let cluster = Cluster::before_second_deploy();
     cluster.also_runs(&[("h2", "exit 1")]);
     cluster.deploy(&[]).exits(6);
-    let damage = vec![(deploy::data_key(2, 0), b"damaged".to_vec())];
+    let damage = vec![(deploys::data_key(2, 0), b"damaged".to_vec())];
     cluster.with_store(|store| async move { put(&store, damage).await });
     cluster.ask(&["rollback"]).exits(0).says("cannot compare with deploy 2");
     cluster.all_have("motd", "one");
@@ -87,9 +87,9 @@ fn rollback_to_damaged_files_is_refused_and_a_damaged_record_is_overcome() {
     let damage = |key: String| {
         cluster.with_store(|store| async move { put(&store, vec![(key, b"{".to_vec())]).await });
     };
-    damage(deploy::data_key(1, 0));
+    damage(deploys::data_key(1, 0));
     cluster.ask(&["rollback"]).exits(1).says("would get deploy 1, whose files are damaged");
-    damage(deploy::key(2));
+    damage(deploys::key(2));
     cluster.ask(&["rollback"]).exits(1).says("the record of deploy 2 is damaged");
     cluster.deploy(&[]).exits(0).says("deploy 3  stored");
 }

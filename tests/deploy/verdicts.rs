@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use quorate::protocol::status::verdict::{ProblemKind, Purpose};
+use quorate_protocol::verdict::{ProblemKind, Purpose};
 use support::{PROGRAM, Said, Site, Status};
 
 use crate::deploy::cluster::Cluster;

@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use quorate::protocol::status::verdict::{ProblemKind, WaitCause, WaitReason};
+use quorate_protocol::verdict::{ProblemKind, WaitCause, WaitReason};
 use support::{PROGRAM, Said, wait_with};
 
 use crate::deploy::cluster::{Cluster, put};

@@ -2,8 +2,9 @@
 
 use std::process::Stdio;
 
-use quorate::cluster::runtime::ClusterHandle;
-use quorate::cluster::{ClusterStatus, Role};
+use quorate_cluster::ClusterStatus;
+use quorate_cluster::runtime::ClusterHandle;
+use quorate_protocol::status::Role;
 
 use support::authority::{Authority, mode};
 use support::etcd::etcd;
@@ -141,7 +142,7 @@ async fn agent_uses_external_etcd_with_ca_and_password() {
     second.state_dir = other.path("state");
     let second = started(second).await;
     until(&second, "client", |s| s.role == Role::Client && s.reason.is_none()).await;
-    let uuid = |h: &quorate::cluster::runtime::ClusterHandle| h.state.identity().cluster_uuid;
+    let uuid = |h: &quorate_cluster::runtime::ClusterHandle| h.state.identity().cluster_uuid;
     assert_eq!(uuid(&first), uuid(&second));
 
     // A running agent names a password that is no longer valid, until it is valid again.

@@ -8,7 +8,7 @@ use support::in_process::{etcdctl, healthy, put, refused, started, stop_all};
 const LOCAL: [&str; 2] = ["127.0.0.1", "localhost"];
 
 /// Starts one agent with a valid certificate.
-async fn one(authority: &Authority) -> (Host, quorate::cluster::runtime::ClusterHandle) {
+async fn one(authority: &Authority) -> (Host, quorate_cluster::runtime::ClusterHandle) {
     let site = Host::secured("h1");
     let mut config = site.config(&[]);
     authority.give(&mut config, &LOCAL, 2050);

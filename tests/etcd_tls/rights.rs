@@ -4,10 +4,10 @@
 use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
-use quorate::cluster::Role;
-use quorate::cluster::requests::{Answer, Request};
-use quorate::cluster::runtime::state_folder::reset;
-use quorate::cluster::runtime::{ClusterHandle, mint};
+use quorate_cluster::requests::{Answer, Request};
+use quorate_cluster::runtime::state_folder::reset;
+use quorate_cluster::runtime::{ClusterHandle, mint};
+use quorate_protocol::status::Role;
 
 use support::host::Host;
 use support::in_process::{etcdctl, healthy, listed, post, put, refused, started, stop_all, until};

@@ -5,11 +5,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate::cluster::Role;
-use quorate::cluster::member_id::show_id;
-use quorate::cluster::records::keys::{self, HostRecord};
-use quorate::cluster::runtime::etcd::users::Grants;
-use quorate::cluster::runtime::{ClusterHandle, mint};
+use quorate_cluster::member_id::show_id;
+use quorate_cluster::records::keys::{self, HostRecord};
+use quorate_cluster::runtime::etcd::users::Grants;
+use quorate_cluster::runtime::{ClusterHandle, mint};
+use quorate_protocol::status::Role;
 
 use support::authority::Authority;
 use support::host::Host;

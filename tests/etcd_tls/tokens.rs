@@ -3,9 +3,9 @@
 use std::os::unix::fs::PermissionsExt;
 use std::time::{Duration, Instant};
 
-use quorate::cluster::Role;
-use quorate::cluster::runtime::{ClusterHandle, Config, mint};
-use quorate::cluster::tls::Secret;
+use quorate_cluster::runtime::{ClusterHandle, Config, mint};
+use quorate_cluster::tls::Secret;
+use quorate_protocol::status::Role;
 use support::authority::{Authority, mode};
 use support::host::Host;
 use support::in_process::{etcdctl, healthy, post, put, refused, started, stop_all, until};

@@ -4,7 +4,7 @@ use std::fs;
 use std::process::Command;
 
 use nix::sys::signal::Signal;
-use quorate::scheduler::State;
+use quorate_protocol::status::State;
 use support::host::Host;
 use support::process::Process;
 use support::{StatusExt, wait_for};

@@ -87,7 +87,7 @@ impl Site {
         all
     }
 
-    fn presence(&self) -> quorate::store::Entry {
+    fn presence(&self) -> quorate_base::store::Entry {
         let key = keys::presence(&host("web1"));
         let found = self.runtime.block_on(self.seen.inner.range(&key)).expect("etcd answers");
         found.entries.into_iter().next().expect("web1 is present")

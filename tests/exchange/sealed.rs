@@ -3,8 +3,8 @@
 
 use std::path::{Path, PathBuf};
 
-use quorate::exchange::records::{keys, record};
-use quorate::store::{Change, Entry, Store};
+use quorate_base::store::{Change, Entry, Store};
+use quorate_exchange::exports::records::{keys, record};
 use tokio::time::timeout;
 
 use super::{Etcd, agent, wait_for};

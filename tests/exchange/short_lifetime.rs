@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
-use quorate::exchange::records::record::{Life, decode};
+use quorate_exchange::exports::records::record::{Life, decode};
 use support::Agent;
 use support::host::Host;
 

@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
-use quorate::protocol::status::verdict::Purpose;
+use quorate_protocol::verdict::Purpose;
 use support::host::{Host, healthy};
 use support::{PROGRAM, Role, Said, StatusExt, wait_with};
 

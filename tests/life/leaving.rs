@@ -8,8 +8,8 @@
 use std::time::Instant;
 
 use nix::sys::signal::Signal;
-use quorate::cluster::etcd_store::{Endpoints, EtcdStore};
-use quorate::store::Store;
+use quorate_base::store::Store;
+use quorate_cluster::etcd_store::{Endpoints, EtcdStore};
 use support::host::Host;
 use support::writer::{WRITES, Writer};
 use support::{Agent, Role, StatusExt, wait_with};

@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
 use nix::sys::signal::Signal;
-use quorate::cluster::etcd::flags::Version;
+use quorate_cluster::etcd::flags::Version;
 use serde_json::json;
 use support::etcd::etcd;
 use support::host::{Host, healthy};

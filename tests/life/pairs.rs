@@ -11,8 +11,8 @@ use std::fs;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use quorate::cluster::etcd_store::{Endpoints, EtcdStore};
-use quorate::store::Store;
+use quorate_base::store::Store;
+use quorate_cluster::etcd_store::{Endpoints, EtcdStore};
 use serde_json::Value;
 use support::host::{Host, healthy, insist, numbers};
 use support::{Agent, PROGRAM, Status, StatusExt, wait_with};

@@ -5,9 +5,9 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
-use quorate::cluster::etcd_store::{Endpoints, EtcdStore};
-use quorate::cluster::records::keys::{self, EndpointsRecord, PerHost};
-use quorate::store::Store;
+use quorate_base::store::Store;
+use quorate_cluster::etcd_store::{Endpoints, EtcdStore};
+use quorate_cluster::records::keys::{self, EndpointsRecord, PerHost};
 use support::etcd::etcd;
 use support::host::{Host, healthy, kill, three};
 use support::writer::Writer;

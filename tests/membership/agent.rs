@@ -4,24 +4,24 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use quorate::cluster::etcd::flags::Mode;
-use quorate::cluster::etcd::log::Class;
-use quorate::cluster::leader::writes::NameClaim;
-use quorate::cluster::leader::{plan, writes};
-use quorate::cluster::leave::{Leave, RoleAtLeave};
-use quorate::cluster::membership::after_exit::Cause;
-use quorate::cluster::membership::{Command, Event, Health, Membership, Nomination};
-use quorate::cluster::quorum::quorum;
-use quorate::cluster::records::keys;
-use quorate::cluster::records::keys::{
+use quorate_base::store::{Committed, Txn};
+use quorate_cluster::etcd::flags::Mode;
+use quorate_cluster::etcd::log::Class;
+use quorate_cluster::leader::writes::NameClaim;
+use quorate_cluster::leader::{plan, writes};
+use quorate_cluster::leave::{Leave, RoleAtLeave};
+use quorate_cluster::membership::after_exit::Cause;
+use quorate_cluster::membership::{Command, Event, Health, Membership, Nomination};
+use quorate_cluster::quorum::quorum;
+use quorate_cluster::records::keys;
+use quorate_cluster::records::keys::{
     AwayRecord, ClusterRecord, HostRecord, LeaveRecord, NominateRecord, PerHost, SizeRecord,
-    VERSION, VolunteerRecord,
+    SpareRecord, VERSION,
 };
-use quorate::cluster::startup::{Contact, DataOwner, Listed, Server, Start, StartFacts};
-use quorate::cluster::state_folder::Phase;
-use quorate::cluster::topology::status::Role;
-use quorate::cluster::{leave, startup};
-use quorate::store::{Committed, Txn};
+use quorate_cluster::startup::{Contact, DataOwner, Listed, Server, Start, StartFacts};
+use quorate_cluster::state_folder::Phase;
+use quorate_cluster::{leave, startup};
+use quorate_protocol::status::Role;
 
 use super::decider::{Decider, clocks};
 use super::world::{Luck, World};
@@ -278,7 +278,7 @@ impl World {
         let Some(claim) = claim else { return false };
         let host = &self.hosts[i];
         let name = host.name.clone();
-        let offer = VolunteerRecord {
+        let offer = SpareRecord {
             v: VERSION,
             instance: host.folder.instance.clone(),
             peer: vec![host.peer()],

@@ -4,15 +4,15 @@
 
 use std::time::Duration;
 
-use quorate::cluster::leader::change::TicketOutcome;
-use quorate::cluster::leader::clocks::{Clocks, Settings};
-use quorate::cluster::leader::decide::{Action, DecisionInput, decide};
-use quorate::cluster::leader::writes::{Closing, LeaderClaim};
-use quorate::cluster::leader::{change, writes};
-use quorate::cluster::records::keys;
-use quorate::cluster::records::keys::{ChangeKind, ChangeRecord, ControllerRecord, PerHost};
-use quorate::cluster::topology::Topology;
-use quorate::cluster::topology::records::{Records, Versioned};
+use quorate_cluster::leader::change::TicketOutcome;
+use quorate_cluster::leader::clocks::{Clocks, Settings};
+use quorate_cluster::leader::decide::{Action, DecisionInput, decide};
+use quorate_cluster::leader::writes::{Closing, LeaderClaim};
+use quorate_cluster::leader::{change, writes};
+use quorate_cluster::records::keys;
+use quorate_cluster::records::keys::{ChangeKind, ChangeRecord, ControllerRecord, PerHost};
+use quorate_cluster::topology::Topology;
+use quorate_cluster::topology::records::{Records, Versioned};
 
 use super::agent::{Agent, IDEAL};
 use super::world::{Luck, TICK, World};

@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate::cluster::topology::Member;
-use quorate::store::{Committed, Compare, Entry, LeaseId, Op, Txn};
+use quorate_base::store::{Committed, Compare, Entry, LeaseId, Op, Txn};
+use quorate_cluster::topology::Member;
 
 /// Lifetime of a lease without a refresh, in milliseconds.
 const TTL: u64 = 10_000;

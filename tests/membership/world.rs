@@ -4,14 +4,14 @@
 use std::fmt::Write as _;
 
 use dice::Dice;
-use quorate::cluster::etcd::flags::{self, Mode};
-use quorate::cluster::etcd::log::Class;
-use quorate::cluster::leave;
-use quorate::cluster::membership::after_exit::Cause;
-use quorate::cluster::records::keys::{self, EndpointsRecord, PerHost, SizeRecord};
-use quorate::cluster::state_folder::Phase;
-use quorate::cluster::topology::MemberStatus;
-use quorate::cluster::topology::status::Role;
+use quorate_cluster::etcd::flags::{self, Mode};
+use quorate_cluster::etcd::log::Class;
+use quorate_cluster::leave;
+use quorate_cluster::membership::after_exit::Cause;
+use quorate_cluster::records::keys::{self, EndpointsRecord, PerHost, SizeRecord};
+use quorate_cluster::state_folder::Phase;
+use quorate_cluster::topology::MemberStatus;
+use quorate_protocol::status::Role;
 
 use super::agent::Agent;
 use super::decider::SETTLED;
@@ -520,7 +520,7 @@ impl World {
         let n = 1 + self.dice.below(5) as u16;
         let Some(entry) = self.etcd.get(&keys::size()) else { return };
         let Some(size) = keys::read::<SizeRecord>(&entry.value) else { return };
-        let txn = quorate::cluster::leader::writes::resize(
+        let txn = quorate_cluster::leader::writes::resize(
             &SizeRecord { n, ..size },
             Some(entry.revision),
         );

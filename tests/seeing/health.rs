@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use quorate::kind::health::{CrashHistory, Health, Tally};
+use quorate_kinds::kind::health::{CrashHistory, Health, Tally};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
 use support::authority::Authority;
 use support::web_server::WebServer;

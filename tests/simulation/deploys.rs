@@ -4,18 +4,19 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use quorate::deploy::progress::KnownHost;
-use quorate::deploy::rollout::{
-    CheckRequest, DeployRequest, KnownHosts, RollbackRequest, RolloutCluster, RolloutEffect,
-    RolloutEvent, RolloutGoal, RolloutMachine, RolloutPrediction, RolloutSettings,
-};
-use quorate::deploy::{self, Changes, DeployRecord, Deploys, Step as RolloutStep};
-use quorate::exchange::acks::deployer_prefix;
-use quorate::exchange::convergence::ConvergenceRecord;
-use quorate::exchange::records::keys::{self, Key};
-use quorate::exchange::roster::{export_prefixes, roster_of};
 use quorate::ident::HostName;
-use quorate::store::{Batch, LeaseId, Op, Txn};
+use quorate_base::store::{Batch, LeaseId, Op, Txn};
+use quorate_exchange::deploys::progress::{KnownHost, KnownHosts};
+use quorate_exchange::deploys::{self, DeployRecord, Deploys};
+use quorate_exchange::exports::acks::deployer_prefix;
+use quorate_exchange::exports::convergence::ConvergenceRecord;
+use quorate_exchange::exports::records::keys::{self, Key};
+use quorate_exchange::exports::roster::{export_prefixes, roster_of};
+use quorate_fleet::rollout::steps::{Changes, Step as RolloutStep};
+use quorate_fleet::rollout::{
+    CheckRequest, DeployRequest, RollbackRequest, RolloutCluster, RolloutEffect, RolloutEvent,
+    RolloutGoal, RolloutMachine, RolloutPrediction, RolloutSettings,
+};
 
 use super::sites::{Edition, Flaw};
 use super::store::key_of;
@@ -295,7 +296,7 @@ impl World {
                 0,
                 format_args!("stores deploy {id} for {:?}, back but {later:?}", record.on),
             );
-            puts.push(Op::Put { key: deploy::key(*id), value: record.encode(), lease: None });
+            puts.push(Op::Put { key: deploys::key(*id), value: record.encode(), lease: None });
         }
         self.commit(puts);
         self.deployer.deploys = self.deployer.deploys.with(records);

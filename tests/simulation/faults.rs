@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use quorate::exchange::records::keys;
-use quorate::store::host_settings::{self, HostSettings};
+use quorate_base::store::host_settings::{self, HostSettings};
+use quorate_exchange::exports::records::keys;
 
 use super::host::HostEvent;
 use super::sites::{Edition, Flaw};

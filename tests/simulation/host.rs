@@ -6,24 +6,24 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate::agent::deploys::selection::{Choice, Selection};
-use quorate::agent::desired::{Desired, Effect, Inputs, Memory, Options, StateFile};
-use quorate::agent::exchange::{
+use quorate_agent::deploys::selection::{Choice, Selection};
+use quorate_agent::desired::{Desired, Effect, Inputs, Memory, Options, StateFile};
+use quorate_agent::exchange::{
     ExportsView, OwnRecords, Publisher, PublisherState, Sealer, Tracker,
 };
-use quorate::agent::graph_file::read::{FileChange, FileRefused, ParsedFile, change_to};
-use quorate::deploy::{self, Deploys, RunningDeploy};
-use quorate::exchange::acks::deployer_prefix;
-use quorate::exchange::convergence::RejectedDeploy;
-use quorate::exchange::publish::plan::WantedExport;
-use quorate::exchange::publish::presence::AgentInstance;
-use quorate::exchange::site::hosts::SiteRecords;
-use quorate::exchange::site::policy;
-use quorate::exchange::working_set::saved::{self, Header};
-use quorate::matching::ThisHost;
-use quorate::scheduler::{Event, RunId};
-use quorate::store::follow::FollowEvent;
-use quorate::store::{Batch, StoreError, host_settings};
+use quorate_agent::graph_file::read::{FileChange, FileRefused, ParsedFile, change_to};
+use quorate_base::store::follow::FollowEvent;
+use quorate_base::store::{Batch, StoreError, host_settings};
+use quorate_engine::scheduler::{Event, RunId};
+use quorate_exchange::deploys::{self, Deploys, RunningDeploy};
+use quorate_exchange::exports::acks::deployer_prefix;
+use quorate_exchange::exports::operator_settings::hosts::SettingsRecords;
+use quorate_exchange::exports::operator_settings::policy;
+use quorate_exchange::exports::publish::presence::AgentInstance;
+use quorate_exchange::exports::publish::wanted::WantedExport;
+use quorate_exchange::exports::working_set::saved::{self, Header};
+use quorate_protocol::status::RejectedDeploy;
+use quorate_template::ThisHost;
 use tokio::sync::watch;
 
 use super::reports::Reports;
@@ -104,7 +104,7 @@ pub(crate) struct Process {
     tracker: Tracker,
     view: ExportsView,
     saved_header: Option<Header>,
-    labels: SiteRecords,
+    labels: SettingsRecords,
     selection: Selection,
     publisher: Publisher,
     publisher_state: PublisherState,
@@ -179,7 +179,7 @@ impl Process {
             tracker,
             view,
             saved_header,
-            labels: SiteRecords::of_kept(&state.labels),
+            labels: SettingsRecords::of_kept(&state.labels),
             selection: Selection {
                 running: state.deploy.clone(),
                 abandoned: state.abandoned.clone(),
@@ -239,7 +239,7 @@ impl Host<'_> {
         self.watch(Reader::Policy, policy::key());
         self.watch(Reader::Requests, deployer_prefix());
         if self.machine.file.is_none() {
-            self.watch(Reader::Deploys, deploy::prefix());
+            self.watch(Reader::Deploys, deploys::prefix());
             self.set(Timer::Fallback, self.world.now + FALLBACK_DELAY);
         }
         for timer in [Timer::NewLabels, Timer::NewExports, Timer::NewEvents] {

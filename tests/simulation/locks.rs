@@ -8,12 +8,12 @@ use std::rc::Rc;
 
 use dice::Dice;
 use quorate::ident::HostName;
-use quorate::locks::{Claim, Names, Table, Wait, held_key, waiting_key};
-use quorate::store::follow::FollowEvent;
-use quorate::store::{
+use quorate_base::store::follow::FollowEvent;
+use quorate_base::store::{
     Batch, Change, Committed, Compare, Entry, LeaseId, Op, Snapshot, StoreError, Txn,
 };
-use quorate_host::services::{Demand, LockEvent, LockWish, Locker};
+use quorate_exchange::locks::{Claim, Names, Table, Wait, held_key, waiting_key};
+use quorate_services::{Demand, LockEvent, LockWish, Locker};
 
 use super::asked;
 

@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate::exchange::records::keys::{self, Key};
-use quorate::store::{Batch, Change};
+use quorate_base::store::{Batch, Change};
+use quorate_exchange::exports::records::keys::{self, Key};
 
 use super::host::{Host, Process};
 use super::sites::{Edition, POOL_MIN, marks};

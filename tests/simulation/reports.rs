@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use quorate::exchange::acks::{Ack, Requests};
-use quorate::exchange::convergence::{ConvergenceRecord, DeployStatus, RejectedDeploy};
+use quorate_exchange::exports::acks::{Ack, Requests};
+use quorate_exchange::exports::convergence::ConvergenceRecord;
+use quorate_protocol::status::{DeployStatus, RejectedDeploy};
 use tokio::sync::watch;
 
 use super::host::{Host, Timer};

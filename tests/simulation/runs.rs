@@ -3,13 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use quorate::agent::desired::Run;
 use quorate::graph::Graph;
 use quorate::ident::ResourceId;
-use quorate::kind::{Outcome, str_field};
-use quorate::scheduler::{Command, Engine, Event, Options, RunId, Timestamp, VertexId};
-use quorate::spec::{Fields, Retry};
-use quorate_kinds::kind::Vertex;
+use quorate_agent::desired::Run;
+use quorate_base::spec::{Fields, Retry};
+use quorate_engine::scheduler::{Command, Engine, Event, Options, RunId, Timestamp, VertexId};
+use quorate_kinds::kind::{Outcome, Vertex, str_field};
 
 use super::host::{Host, HostEvent, Timer};
 use super::sites::Edition;

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use quorate::ident::ResourceId;
-use quorate::kind::GraphView;
+use quorate_kinds::kind::GraphView;
 
 use super::host::Host;
 use super::world::{Machine, Step};

@@ -9,10 +9,10 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorate::agent::graph_file::read::{FileRefused, ParsedFile};
-use quorate::agent::graph_file::site::{LoadedSite, Secrets};
-use quorate::deploy::{DeployedFiles, Directory, RunningDeploy, SourceFile};
-use quorate::expand::{Roles, Source};
+use quorate_agent::graph_file::read::{FileRefused, ParsedFile};
+use quorate_agent::graph_file::site::{LoadedSite, Secrets};
+use quorate_exchange::deploys::{DeployedFiles, Directory, RunningDeploy, SourceFile};
+use quorate_site::expand::{Roles, Source};
 
 use super::services::SERVICES;
 

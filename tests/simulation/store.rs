@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use quorate::store::{
+use quorate_base::store::{
     Batch, Change, Committed, Compare, Entry, LeaseId, Op, Snapshot, StoreError, Txn, WatchReceiver,
 };
 
@@ -114,7 +114,7 @@ impl SharedStore {
 }
 
 #[async_trait]
-impl quorate::store::Store for SharedStore {
+impl quorate_base::store::Store for SharedStore {
     async fn range(&self, prefix: &str) -> Result<Snapshot, StoreError> {
         Ok(self.reach()?.range(prefix))
     }

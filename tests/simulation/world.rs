@@ -5,9 +5,9 @@ use std::fmt::{Arguments, Write as _};
 use std::time::Duration;
 
 use dice::Dice;
-use quorate::agent::desired::StateFile;
-use quorate::deploy::RunningDeploy;
 use quorate::ident::{HostName, ResourceId};
+use quorate_agent::desired::StateFile;
+use quorate_exchange::deploys::RunningDeploy;
 use tokio::runtime::{Builder, Runtime};
 
 use super::deploys::Deployer;

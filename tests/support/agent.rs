@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
 
 use nix::sys::signal::Signal;
-use quorate::protocol::status::{self, MemberView, ResourceStatus};
+use quorate_agent::api::status::{self, MemberView, ResourceStatus};
 
 use crate::process::Process;
 use crate::{Role, State, Status, fits, wait_with};

@@ -5,10 +5,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate::cluster::runtime::{ClusterHandle, ClusterSettings, Config, StopMode, start};
-use quorate::cluster::{ClusterStatus, Role, StartError};
-use quorate::ident::HostName;
-use quorate::store::{Op, Store, Txn};
+use quorate_base::ident::HostName;
+use quorate_base::store::{Op, Store, Txn};
+use quorate_cluster::runtime::{ClusterHandle, ClusterSettings, Config, StopMode, start};
+use quorate_cluster::{ClusterStatus, Role, StartError};
 use tokio::task::spawn_blocking;
 use ureq::tls::{Certificate, ClientCert, PrivateKey, RootCerts, TlsConfig};
 
@@ -21,7 +21,7 @@ impl Host {
     /// The settings of a member of a three-voter cluster.
     pub fn config(&self, seeds: &[&str]) -> Config {
         Config {
-            graph: quorate::cluster::runtime::GraphSource::Deploys,
+            graph: quorate_cluster::runtime::GraphSource::Deploys,
             host: HostName::parse(&self.name).expect("a host name"),
             named: true,
             state_dir: self.path("state"),

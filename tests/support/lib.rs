@@ -23,7 +23,7 @@ pub use harness::{
     DEADLINE, assert_before_lease_ends, assert_within, scaled, skip, skip_even_in_ci, timed,
     wait_for, wait_with,
 };
-pub use quorate::protocol::status::{Role, State, Status};
+pub use quorate_agent::api::status::{Role, State, Status};
 
 pub use self::agent::{Agent, StatusExt};
 pub use self::program::{PROGRAM, Said, WITH_FAULTS, quorate};

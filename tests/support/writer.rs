@@ -5,10 +5,10 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use quorate::cluster::etcd_store::{Endpoints, EtcdStore};
-use quorate::cluster::records::keys::{self, EndpointsRecord};
-use quorate::store::follow::{FollowEvent, follow};
-use quorate::store::{Change, Op, Store, Txn};
+use quorate_base::store::follow::{FollowEvent, follow};
+use quorate_base::store::{Change, Op, Store, Txn};
+use quorate_cluster::etcd_store::{Endpoints, EtcdStore};
+use quorate_cluster::records::keys::{self, EndpointsRecord};
 
 use crate::host::Host;
 use crate::wait_with;

@@ -10,6 +10,7 @@
 const _: Option<&str> = option_env!("QUORATE_CHECKOUT");
 
 pub mod collections;
+pub mod colour;
 pub mod deadline;
 pub mod diag;
 pub mod disk;
@@ -22,6 +23,7 @@ pub mod seal;
 pub mod secrets;
 pub mod spec;
 pub mod state_file;
+pub mod stderr;
 pub mod store;
 pub mod task;
 pub mod text;

@@ -7,13 +7,10 @@
 #![expect(missing_docs, reason = "a name that only the crates above use may speak for itself")]
 #![cfg_attr(not(test), warn(clippy::print_stdout, clippy::print_stderr))]
 
-pub mod deploy;
+pub mod deploys;
 pub mod desired;
-pub mod exchange;
-pub mod gate;
+pub mod exports;
 pub mod generation;
-pub mod job_starts;
 pub mod jobs;
 pub mod locks;
 pub mod questions;
-pub mod turns;

@@ -25,7 +25,7 @@ pub struct Attributes {
 /// The wanted owner, group and mode as numbers. If the resource copies a file and declares no mode,
 /// the wanted mode is that of the source file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Rights {
+pub struct WantedPermissions {
     pub ids: Ids,
     pub mode: Option<u32>,
 }
@@ -33,11 +33,11 @@ pub struct Rights {
 /// The owner, group and mode for a file that gets new content. Values that the resource does not
 /// declare are taken from the existing file. A new owner or group gets no set-id bit, as with
 /// chown.
-pub fn kept(there: Attributes, rights: Rights) -> Rights {
-    let Rights { ids, mode } = rights;
+pub fn kept(there: Attributes, rights: WantedPermissions) -> WantedPermissions {
+    let WantedPermissions { ids, mode } = rights;
     let lost_bits = if differences(there, rights).0.is_some() { SET_ID_BITS } else { 0 };
     let ids = Ids { uid: ids.uid.or(Some(there.uid)), gid: ids.gid.or(Some(there.gid)) };
-    Rights { ids, mode: mode.or(Some(there.mode & !lost_bits)) }
+    WantedPermissions { ids, mode: mode.or(Some(there.mode & !lost_bits)) }
 }
 
 /// Returns the owner and the mode that must be set. `None` means that there is nothing to set.
@@ -45,8 +45,8 @@ pub fn kept(there: Attributes, rights: Rights) -> Rights {
 /// A change of owner clears the set-id bits, so the caller must set the owner before the mode.
 /// Suppose the owner changes, and the wanted mode has set-id bits. This function then returns the
 /// mode even if the file already has that mode, so that the caller restores the bits.
-pub fn differences(there: Attributes, rights: Rights) -> (Option<Ids>, Option<u32>) {
-    let Rights { ids, mode } = rights;
+pub fn differences(there: Attributes, rights: WantedPermissions) -> (Option<Ids>, Option<u32>) {
+    let WantedPermissions { ids, mode } = rights;
     let change = Ids {
         uid: ids.uid.filter(|uid| *uid != there.uid),
         gid: ids.gid.filter(|gid| *gid != there.gid),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::{Bindings, Scope};
 use quorate_base::diag::Span;
 use quorate_base::spec::rule::{
-    Conflict, Consent, Expect, Gather, Gone, Own, Reference, Take, Wait, Where, label, mention,
+    Allowance, Conflict, Expect, Gather, Gone, Own, Reference, Take, Wait, Where, label, mention,
 };
 use quorate_base::spec::{HostSelector, Meta, Value};
 
@@ -75,7 +75,7 @@ pub struct FullRule {
     /// All paths of the collected resources must stay inside this directory.
     pub within: Option<String>,
     /// The risky effects that the rule explicitly allows.
-    pub allow: BTreeSet<Consent>,
+    pub allow: BTreeSet<Allowance>,
     /// Which host wins if several hosts export one resource with different values.
     pub conflict: Conflict,
     /// What happens to a resource whose export was withdrawn.

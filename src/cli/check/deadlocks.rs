@@ -8,18 +8,23 @@ use crate::cli::inventory::Listed;
 use quorate_base::diag::{Diagnostic, Severity};
 use quorate_base::spec::rule::Own;
 use quorate_engine::graph::Program;
-use quorate_exchange::desired::deadlock::{self, Deadlock};
-use quorate_exchange::desired::drain_traps;
-use quorate_exchange::exchange::{HostInfo, Site};
+use quorate_exchange::exports::{HostInfo, OperatorSettings};
+use quorate_fleet::plan::deadlock::{self, Deadlock};
+use quorate_fleet::plan::drain_traps;
 use quorate_site::expand::{Host, Memo, Source};
 use quorate_template::matching::ThisHost;
 
 /// Other hosts may run other graph files.
 pub(super) fn of_graph(program: &Program, me: &ThisHost) -> Vec<Diagnostic> {
-    let mut found =
-        diagnostics(deadlock::find_for_samples(&[(me, program)], &Site::default()), false);
+    let mut found = diagnostics(
+        deadlock::find_for_samples(&[(me, program)], &OperatorSettings::default()),
+        false,
+    );
     if !program.collect.is_empty() {
-        found.extend(drain_warnings(&[(me, &Arc::new(program.clone()))], Site::default()));
+        found.extend(drain_warnings(
+            &[(me, &Arc::new(program.clone()))],
+            OperatorSettings::default(),
+        ));
     }
     found
 }
@@ -27,7 +32,7 @@ pub(super) fn of_graph(program: &Program, me: &ThisHost) -> Vec<Diagnostic> {
 /// Without `listed` hosts, this invents some. `is_alone` says that all hosts run this site.
 pub(super) fn of_site(source: &Source, listed: &[&Listed], is_alone: bool) -> Vec<Diagnostic> {
     let samples = source.sample_hosts();
-    let facts = &crate::agent::facts::read();
+    let facts = &quorate_agent::facts::read();
     let mut hosts: Vec<Host<'_>> = listed.iter().map(|host| host.host()).collect();
     let mut is_certain = is_alone;
     if listed.is_empty() {
@@ -35,7 +40,7 @@ pub(super) fn of_site(source: &Source, listed: &[&Listed], is_alone: bool) -> Ve
         is_certain &= samples.are_representative;
     }
 
-    let mut site = Site::default();
+    let mut site = OperatorSettings::default();
     let mut programs = Vec::new();
     let memo = &mut Memo::default();
     for host in hosts {
@@ -58,7 +63,7 @@ pub(super) fn of_site(source: &Source, listed: &[&Listed], is_alone: bool) -> Ve
     found
 }
 
-fn drain_warnings(hosts: &[(&ThisHost, &Arc<Program>)], site: Site) -> Vec<Diagnostic> {
+fn drain_warnings(hosts: &[(&ThisHost, &Arc<Program>)], site: OperatorSettings) -> Vec<Diagnostic> {
     let mut warnings = Vec::new();
     for (_, warning) in drain_traps::find(hosts, &Arc::new(site)) {
         if !warnings.contains(&warning) {

@@ -3,12 +3,12 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::agent::graph_file::read;
 use crate::cli::inventory::Listed;
-use crate::fleet::deploy::source;
-use crate::fleet::findings::Findings;
+use quorate_agent::graph_file::read;
 use quorate_base::diag::{Diagnostic, Sources, Span};
-use quorate_exchange::deploy::SITE_FILE;
+use quorate_exchange::deploys::SITE_FILE;
+use quorate_fleet::deploy::source;
+use quorate_fleet::findings::Findings;
 use quorate_site::expand::Source;
 
 /// The directory of the site, if `path` is a part of one of its roles. A role can only be checked

@@ -11,7 +11,7 @@ use crate::cli::flags::{Flag, Shared as _};
 use crate::cli::outcome::{CommandResult, Completed};
 use crate::cli::request;
 use quorate_cluster::time;
-use quorate_exchange::exchange::requests::{Answer, AuthRow, AuthVerb, Request};
+use quorate_exchange::exports::requests::{Answer, AuthRow, AuthVerb, Request};
 
 const EXAMPLES: &str = "\
 Examples:

@@ -10,11 +10,11 @@ use crate::cli::agents::Which;
 use crate::cli::connection::Connection;
 use crate::cli::flags::{Flag, Shared as _};
 use crate::cli::outcome::{CommandResult, Completed};
-use crate::fleet::recipient::Recipient;
-use crate::protocol::EXIT_TIME;
-use crate::stderr::tell;
+use quorate_agent::api::EXIT_TIME;
+use quorate_base::stderr::tell;
 use quorate_cluster::requests::{Answer, Request};
 use quorate_cluster::tls::succession::{Stage, Step, View};
+use quorate_fleet::recipient::Recipient;
 
 const EXAMPLES: &str = "\
 Examples:

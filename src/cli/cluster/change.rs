@@ -9,17 +9,16 @@ use super::follow::{self, Waited};
 use super::{CommandError, EXIT_CODES, ask, unexpected};
 use crate::cli::connection::Connection;
 use crate::cli::flags::{self, Flag, Shared as _};
-use crate::cli::outcome::print_early;
-use crate::cli::outcome::{CommandResult, Completed};
+use crate::cli::outcome::{CommandResult, Completed, print_early};
 use crate::cli::request::document;
-use crate::fleet::recipient::Recipient;
-use crate::protocol::EXIT_TIME;
+use quorate_agent::api::EXIT_TIME;
 use quorate_base::ident::counted;
 use quorate_cluster::leader::plan;
 use quorate_cluster::report::Report;
 use quorate_cluster::requests::{Answer, Planned, Request};
 use quorate_cluster::state_folder::{Phase, StateIdentity};
 use quorate_cluster::time;
+use quorate_fleet::recipient::Recipient;
 
 const SIZE: &str = "\
 Examples:

@@ -3,7 +3,7 @@
 use super::EXIT_CODES;
 use crate::cli::flags::{Flag, Shared as _};
 use crate::cli::outcome::{CommandResult, Completed};
-use crate::fleet::connection::{choose, parse_name};
+use quorate_fleet::connection::{choose, parse_name};
 
 const HELP: &str = "\
 Examples:

@@ -5,7 +5,7 @@ use crate::cli::connection::Connection;
 use crate::cli::flags::{Flag, Shared as _};
 use crate::cli::outcome::{CommandResult, Completed};
 use crate::cli::request;
-use quorate_exchange::exchange::requests::Request;
+use quorate_exchange::exports::requests::Request;
 
 const EXAMPLES: &str = "\
 Examples:

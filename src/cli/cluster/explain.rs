@@ -52,7 +52,7 @@ pub(super) fn run(args: &Args) -> CommandResult {
 /// Reads the saved output of `explain --json`, and recomputes the membership decision from the
 /// cluster state in that file.
 fn read(file: &Path) -> Result<Explanation, CommandError> {
-    let text = crate::agent::graph_file::read::read(file).map_err(CommandError::failed)?;
+    let text = quorate_agent::graph_file::read::read(file).map_err(CommandError::failed)?;
     let explanation: Explanation = serde_json::from_str(&text).map_err(|why| {
         let name = file.display();
         CommandError::failed(format!("{name} is not the output of `explain --json`: {why}"))

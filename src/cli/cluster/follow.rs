@@ -6,13 +6,13 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use super::{CommandError, ask_in};
-use crate::fleet::connection::block_on;
-use crate::fleet::recipient::Recipient;
-use crate::protocol::EXIT_TIME;
-use crate::protocol::socket::{self, Topic};
+use quorate_agent::api::EXIT_TIME;
+use quorate_agent::api::socket::{self, Topic};
 use quorate_base::ident::counted;
 use quorate_cluster::report::Report;
 use quorate_cluster::requests::{Answer, Request};
+use quorate_fleet::connection::block_on;
+use quorate_fleet::recipient::Recipient;
 
 /// How often a machine without an agent looks at the members.
 const INTERVAL: Duration = Duration::from_millis(250);

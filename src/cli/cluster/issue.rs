@@ -6,14 +6,14 @@ use super::{CommandError, EXIT_CODES, token};
 use crate::cli::connection::Connection;
 use crate::cli::flags::{self, Flag, Shared as _};
 use crate::cli::outcome::{CommandResult, Completed};
-use crate::fleet::ask::plain;
-use crate::fleet::connection::block_on;
-use crate::fleet::connection::portable::PortableLogin;
-use crate::fleet::invitation::Invitation;
 use quorate_base::ident::HostName;
 use quorate_cluster::requests::LoginTerms;
 use quorate_cluster::runtime::Deployer;
 use quorate_cluster::time::date_to_minute;
+use quorate_fleet::ask::plain;
+use quorate_fleet::connection::block_on;
+use quorate_fleet::connection::portable::PortableLogin;
+use quorate_fleet::invitation::Invitation;
 
 const HELP: &str = "\
 Examples:

@@ -4,11 +4,11 @@
 use clap::Subcommand;
 
 use super::connection::Connection;
-use super::request::CommandError;
 use crate::cli::outcome::CommandResult;
-use crate::fleet::connection::block_on;
-use crate::fleet::recipient::{Recipient, ask_agent as ask_in};
 use quorate_cluster::requests::{Answer, Request};
+use quorate_fleet::CommandError;
+use quorate_fleet::connection::block_on;
+use quorate_fleet::recipient::{Recipient, ask_agent as ask_in};
 
 mod auth;
 mod authority;
@@ -159,5 +159,5 @@ fn plain(line: &str) -> String {
 
 /// Writes one line to stderr.
 fn tell_line(line: &str) {
-    crate::stderr::tell(format_args!("{}\n", plain(line)));
+    quorate_base::stderr::tell(format_args!("{}\n", plain(line)));
 }

@@ -8,18 +8,18 @@ use super::{CommandError, EXIT_CODES, ask_in};
 use crate::cli::agents::Which;
 use crate::cli::flags::{self, Flag, Shared as _};
 use crate::cli::outcome::{CommandResult, Completed};
-use crate::fleet::connection::block_on;
-use crate::fleet::progress::say;
-use crate::fleet::recipient::of_cluster;
-use crate::installation::{self, controls_systemd};
-use crate::protocol::EXIT_TIME;
-use crate::protocol::socket::{self, Topic};
-use crate::protocol::status::Status;
+use quorate_agent::api::EXIT_TIME;
+use quorate_agent::api::socket::{self, Topic};
+use quorate_agent::installation::{self, controls_systemd};
 use quorate_cluster::recovery::{Outcome, Recovery};
 use quorate_cluster::requests::Request;
 use quorate_cluster::runtime::etcd::process::Found;
 use quorate_cluster::runtime::recovery;
 use quorate_cluster::runtime::state_folder::reset;
+use quorate_fleet::connection::block_on;
+use quorate_fleet::progress::say;
+use quorate_fleet::recipient::of_cluster;
+use quorate_protocol::status::Status;
 
 const EXAMPLES: &str = "\
 Examples:

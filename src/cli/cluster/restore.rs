@@ -10,15 +10,15 @@ use super::CommandError;
 use crate::cli::flags::{self, Flag, Shared as _};
 use crate::cli::outcome::{CommandResult, Completed};
 use crate::cli::request;
-use crate::fleet::EXIT_HOSTS;
-use crate::fleet::connection::{block_on, parse_name};
-use crate::fleet::progress::{confirm, interruptible, line, numbered, say, warn};
-use crate::fleet::restore::{Overrides, Restore, RestoreOptions, RestoreResult, Review};
-use crate::fleet::ssh::{Destination, Package};
-use crate::stderr::tell;
 use quorate_base::ident::listed;
+use quorate_base::stderr::tell;
 use quorate_cluster::Role;
 use quorate_cluster::report::Cluster;
+use quorate_fleet::EXIT_HOSTS;
+use quorate_fleet::connection::{block_on, parse_name};
+use quorate_fleet::progress::{confirm, interruptible, line, numbered, say, warn};
+use quorate_fleet::restore::{Overrides, Restore, RestoreOptions, RestoreResult, Review};
+use quorate_fleet::ssh::{Destination, Package};
 
 const HELP: &str = "\
 Examples:

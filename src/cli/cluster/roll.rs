@@ -8,13 +8,13 @@ use super::{CommandError, EXIT_CODES, plain, tell_line};
 use crate::cli::connection::Connection;
 use crate::cli::flags::{self, Flag, Shared as _};
 use crate::cli::outcome::{CommandResult, Completed};
-use crate::fleet::connection::block_on;
-use crate::fleet::lock;
-use crate::fleet::progress::interruptible;
-use crate::fleet::recipient::Recipient;
-use crate::fleet::roll::restart::Restart;
 use quorate_base::task;
 use quorate_cluster::requests::roll;
+use quorate_fleet::connection::block_on;
+use quorate_fleet::lock;
+use quorate_fleet::progress::interruptible;
+use quorate_fleet::recipient::Recipient;
+use quorate_fleet::roll::restart::Restart;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -9,16 +9,16 @@ use super::{CommandError, EXIT_CODES, ask_in, unexpected, verify};
 use crate::cli::agents::Which;
 use crate::cli::flags::{Flag, Shared as _};
 use crate::cli::outcome::{CommandResult, Completed};
-use crate::fleet::backup;
-use crate::fleet::connection::block_on;
-use crate::fleet::progress::interruptible;
-use crate::fleet::ssh::Destination;
 use quorate_base::text;
 use quorate_cluster::etcd::snapshot::{ASKED, Snapshot};
 use quorate_cluster::recovery::Recovery;
 use quorate_cluster::requests::{Answer, Request};
 use quorate_cluster::runtime::etcd::snapshots;
 use quorate_cluster::time;
+use quorate_fleet::backup;
+use quorate_fleet::connection::block_on;
+use quorate_fleet::progress::interruptible;
+use quorate_fleet::ssh::Destination;
 
 const EXAMPLES: &str = "\
 Examples:

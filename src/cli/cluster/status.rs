@@ -4,12 +4,12 @@ use super::{ask_in, unexpected};
 use crate::cli::connection::Connection;
 use crate::cli::flags::{Flag, Shared as _};
 use crate::cli::outcome::{CommandResult, Completed};
-use crate::cli::request;
-use crate::colour::{Palette, Tone};
-use crate::fleet::connection::{Target, block_on};
+use quorate_base::colour::{Palette, Tone};
 use quorate_cluster::report::{Report, text};
 use quorate_cluster::requests::{Answer, Request};
 use quorate_cluster::runtime::store_access;
+use quorate_fleet::CommandError;
+use quorate_fleet::connection::{Target, block_on};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -103,7 +103,7 @@ pub(super) fn run(args: &Args) -> CommandResult {
             let silent =
                 format!("no member answers at {}; name another with --seeds", seeds.join(", "));
             let access = args.connection.login().outside(seeds, port).await?;
-            store_access::report(access).await.ok_or_else(|| request::CommandError::failed(silent))
+            store_access::report(access).await.ok_or_else(|| CommandError::failed(silent))
         })?,
     };
     let output = if args.json {

@@ -9,14 +9,14 @@ use super::{CommandError, EXIT_CODES, ask_in, unexpected};
 use crate::cli::connection::Connection;
 use crate::cli::flags::{self, Flag, Shared as _};
 use crate::cli::outcome::{CommandResult, Completed};
-use crate::fleet::connection::{Connected, Target, block_on};
-use crate::fleet::voter;
 use quorate_base::store::host_settings::check_label;
 use quorate_cluster::address::Url;
 use quorate_cluster::requests::{Answer, LoginTerms, Request};
 use quorate_cluster::time;
 use quorate_cluster::tls::token::{NewToken, Token};
 use quorate_exchange::questions::Query;
+use quorate_fleet::connection::{Connected, Target, block_on};
+use quorate_fleet::voter;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -8,9 +8,7 @@ use super::{CommandError, recover};
 use crate::cli::agents::Which;
 use crate::cli::flags::{Flag, Shared as _};
 use crate::cli::outcome::{CommandResult, Completed};
-use crate::fleet::connection::block_on;
-use crate::fleet::progress::{interruptible, line, say, warn};
-use crate::installation::identity;
+use quorate_agent::installation::identity;
 use quorate_base::ident::counted;
 use quorate_base::text;
 use quorate_cluster::etcd::database::Alarm;
@@ -18,6 +16,8 @@ use quorate_cluster::restore::Rehearsed;
 use quorate_cluster::runtime::QUOTA;
 use quorate_cluster::runtime::etcd::{process, snapshots};
 use quorate_cluster::runtime::recovery::rehearsal::{RehearsalError, rehearse};
+use quorate_fleet::connection::block_on;
+use quorate_fleet::progress::{interruptible, line, say, warn};
 
 const HELP: &str = "\
 Examples:

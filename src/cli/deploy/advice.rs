@@ -2,14 +2,14 @@
 //! the changes that need consent.
 
 use super::{forecast, show};
-use crate::cli::consent;
-use crate::colour::Palette;
-use crate::fleet::connection::Connected;
-use crate::fleet::deploy::check::{ANSWER_LIMIT, Change, Checked, Depth, HostAnswers, check};
-use crate::fleet::deploy::harm_text;
-use crate::fleet::known::Known;
+use crate::cli::confirmation;
+use quorate_base::colour::Palette;
 use quorate_base::ident::{listed, shown};
-use quorate_exchange::deploy::health::BrokenTarget;
+use quorate_exchange::deploys::health::BrokenTarget;
+use quorate_fleet::connection::Connected;
+use quorate_fleet::deploy::destructive_text;
+use quorate_fleet::known::Known;
+use quorate_fleet::plan::check::{ANSWER_LIMIT, Change, Checked, Depth, HostAnswers, check};
 
 /// Says that a deploy is broken.
 pub(super) fn finding(target: &BrokenTarget) -> String {
@@ -58,9 +58,9 @@ pub(super) async fn after_failure(id: u64, connected: &Connected) -> String {
         && checked.harms.need_consent()
     {
         lines += "the rollback below needs your consent:\n";
-        lines += &harm_text::all_lines(&checked.harms, Palette::stdout());
+        lines += &destructive_text::all_lines(&checked.harms, Palette::stdout());
         lines += &forecast::lines(&checked);
-        flag = consent::flag(&checked.harms);
+        flag = confirmation::flag(&checked.harms);
     }
     let (emptied, is_only_deploy) = emptied_hosts(id, to, &known);
     let target = to.map(|to| format!(" {to}")).unwrap_or_default();

@@ -3,24 +3,24 @@
 use std::collections::BTreeMap;
 
 use super::{Approval, Output, Submit, accept, forecast, progress, show};
-use crate::cli::request::CommandError;
 use crate::cli::status;
-use crate::colour::Palette;
-use crate::fleet::connection::Connected;
-use crate::fleet::deploy::check::{Checked, returning_changes};
-use crate::fleet::deploy::driver::RolloutConsole;
-use crate::fleet::deploy::secrets::Secrets;
-use crate::fleet::deploy::{failed, harm_text, names};
-use crate::fleet::known::Known;
-use crate::protocol::status::Status;
-use crate::stderr::tell;
+use quorate_base::colour::Palette;
 use quorate_base::ident::{HostName, ResourceId, counted};
-use quorate_exchange::deploy::Directory;
-use quorate_exchange::deploy::consent::PreviewRecord;
-use quorate_exchange::deploy::harm::Harms;
-use quorate_exchange::deploy::rollout::{CheckPurpose, RolloutProgress};
-use quorate_exchange::exchange::convergence::FAILED_MAX;
+use quorate_base::stderr::tell;
+use quorate_exchange::deploys::Directory;
+use quorate_exchange::deploys::confirmation::PreviewRecord;
+use quorate_exchange::deploys::destructive::DestructiveChanges;
+use quorate_exchange::exports::convergence::FAILED_MAX;
+use quorate_fleet::CommandError;
+use quorate_fleet::connection::Connected;
+use quorate_fleet::deploy::driver::RolloutConsole;
+use quorate_fleet::deploy::secrets::Secrets;
+use quorate_fleet::deploy::{destructive_text, failed, names};
+use quorate_fleet::known::Known;
+use quorate_fleet::plan::check::{Checked, returning_changes};
+use quorate_fleet::rollout::{CheckPurpose, RolloutProgress};
 use quorate_kinds::risk::Risk;
+use quorate_protocol::status::Status;
 
 pub(super) struct DeployConsole<'a, 'd> {
     pub(super) output: &'a Output,
@@ -37,7 +37,7 @@ pub(super) struct NewDeploy<'a> {
     pub(super) submit: &'a Submit,
     /// See [`Checked::undone`].
     pub(super) undone: BTreeMap<HostName, Vec<ResourceId>>,
-    pub(super) harms: Harms,
+    pub(super) harms: DestructiveChanges,
 }
 
 impl NewDeploy<'_> {
@@ -46,7 +46,7 @@ impl NewDeploy<'_> {
         accept(checked, self.directory, output.json)?;
         if let Some(limit) = self.submit.allow_undo.filter(|limit| checked.most_undone > *limit) {
             // A typo may be the cause.
-            tell(checked.warnings.clone() + &harm_text::warnings(&checked.harms));
+            tell(checked.warnings.clone() + &destructive_text::warnings(&checked.harms));
             return Err(failed(format!(
                 "this deploy undoes {} on a host, but --allow-undo is {limit}; read `quorate plan`",
                 counted(checked.most_undone, "resource")
@@ -65,7 +65,7 @@ impl DeployConsole<'_, '_> {
     ) -> Result<PreviewRecord, CommandError> {
         let Approval { consent, yes } = self.approval;
         let harms = &checked.harms;
-        tell(harm_text::all_lines(harms, Palette::stderr()) + &forecast::lines(checked));
+        tell(destructive_text::all_lines(harms, Palette::stderr()) + &forecast::lines(checked));
 
         // An earlier step may have confirmed the commands, and `accept` has checked the number.
         let has_limit = self.deploy.as_ref().is_some_and(|it| it.submit.allow_undo.is_some());

@@ -4,12 +4,12 @@
 use serde_json::{Value as Json, json};
 
 use super::show::first_names;
-use crate::fleet::ask::plain;
-use crate::fleet::deploy::check::Checked;
-use crate::fleet::deploy::source::shown_path;
 use quorate_base::ident::{HostName, ResourceId};
-use quorate_exchange::deploy::preview::ExportMove;
-use quorate_exchange::deploy::progress::grouped;
+use quorate_exchange::deploys::export_move::ExportMove;
+use quorate_exchange::deploys::progress::grouped;
+use quorate_fleet::ask::plain;
+use quorate_fleet::deploy::source::shown_path;
+use quorate_fleet::plan::check::Checked;
 
 /// What stays although the change seems to end it or to bring it back.
 fn warnings(checked: &Checked) -> Vec<(&HostName, &ResourceId, &str)> {

@@ -7,16 +7,15 @@ use std::path::Path;
 
 use super::show;
 use crate::cli::outcome::{CommandResult, Completed};
-use crate::cli::request::CommandError;
-use crate::fleet::connection::Connected;
-use crate::fleet::deploy::failed;
-use crate::fleet::deploy::source::shown_path;
-use crate::fleet::known::{read_deploys, read_directory};
-use crate::stderr::tell;
-use quorate_exchange::deploy::Directory;
-use quorate_exchange::deploy::contents::is_repository;
-use quorate_exchange::deploy::marks_directory;
-use quorate_exchange::deploy::sealed::Sealed;
+use quorate_base::stderr::tell;
+use quorate_exchange::deploys::contents::is_repository;
+use quorate_exchange::deploys::sealed::Sealed;
+use quorate_exchange::deploys::{Directory, marks_directory};
+use quorate_fleet::CommandError;
+use quorate_fleet::connection::Connected;
+use quorate_fleet::deploy::failed;
+use quorate_fleet::deploy::source::shown_path;
+use quorate_fleet::known::{read_deploys, read_directory};
 
 /// Linux's limit on the length of a file name, in bytes.
 const NAME_BYTES_MAX: usize = 255;
@@ -82,7 +81,7 @@ fn write<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_exchange::deploy::SourceFile;
+    use quorate_exchange::deploys::SourceFile;
 
     #[test]
     fn repository_data_and_impossible_names_are_skipped() {

@@ -6,15 +6,15 @@ use serde_json::{Value as Json, json};
 
 use super::Approval;
 use crate::cli::remote;
-use crate::cli::request::CommandError;
-use crate::fleet::ask::plain;
-use crate::fleet::connection::Connected;
-use crate::fleet::deploy::{harm_text, lockouts};
-use crate::fleet::known::Known;
-use crate::stderr::tell;
 use quorate_base::ident::HostName;
-use quorate_exchange::deploy::rollout::HostStates;
+use quorate_base::stderr::tell;
+use quorate_exchange::deploys::progress::HostStates;
 use quorate_exchange::questions::WaitingUndo;
+use quorate_fleet::CommandError;
+use quorate_fleet::ask::plain;
+use quorate_fleet::connection::Connected;
+use quorate_fleet::deploy::{destructive_text, lockouts};
+use quorate_fleet::known::Known;
 
 /// How many held changes are printed for a host.
 const SHOWN_MAX: usize = 20;
@@ -77,7 +77,7 @@ impl Held {
         if lockouts.is_empty() {
             return String::new();
         }
-        format!("{} to {command}\n", harm_text::advice_for_lockouts(&lockouts))
+        format!("{} to {command}\n", destructive_text::advice_for_lockouts(&lockouts))
     }
 
     pub(super) fn add_to(&self, document: &mut Json) {

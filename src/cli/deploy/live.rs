@@ -6,14 +6,14 @@ use std::time::Duration;
 use super::show;
 use crate::cli::outcome::{CommandResult, Completed};
 use crate::cli::{EXIT_FAILED, remote};
-use crate::colour::{Palette, Tone};
-use crate::fleet::ask::plain;
-use crate::fleet::connection::Connected;
-use crate::fleet::deploy::failed;
+use quorate_base::colour::{Palette, Tone};
 use quorate_base::ident::{HostName, counted};
-use quorate_exchange::deploy::Directory;
-use quorate_exchange::deploy::progress::KnownHost;
+use quorate_exchange::deploys::Directory;
+use quorate_exchange::deploys::progress::KnownHost;
 use quorate_exchange::questions::{Difference, Query};
+use quorate_fleet::ask::{self, plain};
+use quorate_fleet::connection::Connected;
+use quorate_fleet::deploy::failed;
 
 /// Adds the results of the dry runs to the output `plan`. The exit code is 1 if one is missing.
 pub(super) async fn add_to(
@@ -24,7 +24,7 @@ pub(super) async fn add_to(
     connected: &Connected,
 ) -> CommandResult {
     let query = Query::DryRun { sha256: directory.sha256().to_owned(), diff };
-    let answers = remote::ask::<Vec<Difference>>(connected, &hosts, &query, Some(directory), limit);
+    let answers = ask::ask::<Vec<Difference>>(connected, &hosts, &query, Some(directory), limit);
     let answers = answers.await?;
     let code = if answers.values().all(Result::is_ok) { 0 } else { EXIT_FAILED };
     if json {

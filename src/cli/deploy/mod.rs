@@ -26,23 +26,22 @@ use clap::Subcommand;
 pub(super) use self::plan::Plan;
 use super::agents::Which;
 use super::flags::{self, Flag, Shared as _};
-use super::request::CommandError;
 use crate::cli::connection::Connection;
 use crate::cli::outcome::{CommandResult, Completed};
-use crate::fleet::EXIT_HOSTS;
-use crate::fleet::connection::Connected;
-use crate::fleet::connection::block_on;
-use crate::fleet::deploy::check::{Checked, host_named};
-use crate::fleet::deploy::source::{self, Source};
-use crate::fleet::deploy::{NOTHING_DEPLOYED, failed, names, until_interrupted};
-use crate::fleet::known::{Known, read_deploys};
-use crate::fleet::select::patterns;
-use crate::stderr::tell;
 use quorate_base::diag::nearest;
 use quorate_base::ident::{HostName, counted};
-use quorate_exchange::deploy::progress::{HostState, KnownHost};
-use quorate_exchange::deploy::rollout::{self, RolloutSettings};
-use quorate_exchange::deploy::{DeployRecord, Deploys, Directory, Step};
+use quorate_base::stderr::tell;
+use quorate_exchange::deploys::progress::{HostState, KnownHost};
+use quorate_exchange::deploys::{DeployRecord, Deploys, Directory};
+use quorate_fleet::connection::{Connected, block_on};
+use quorate_fleet::deploy::source::{self, Source};
+use quorate_fleet::deploy::{NOTHING_DEPLOYED, failed, names, until_interrupted};
+use quorate_fleet::known::{Known, read_deploys};
+use quorate_fleet::plan::check::{Checked, host_named};
+use quorate_fleet::rollout::steps::Step;
+use quorate_fleet::rollout::{self, RolloutSettings};
+use quorate_fleet::select::patterns;
+use quorate_fleet::{CommandError, EXIT_HOSTS};
 
 const DEFAULT_WAIT: Duration = Duration::from_mins(1);
 
@@ -241,7 +240,7 @@ struct Submit {
 #[derive(clap::Args)]
 struct Approval {
     #[command(flatten)]
-    consent: super::consent::Consent,
+    consent: super::confirmation::Confirmation,
     /// Never prompt. This flag does not confirm harmful changes: if they need confirmation, the
     /// command fails unless you pass --confirm
     #[arg(shared = Flag::Yes)]

@@ -6,13 +6,13 @@ use super::held::Held;
 use super::undone::Undos;
 use super::{EXIT_HOSTS, advice, show};
 use crate::cli::remote;
-use crate::cli::request::CommandError;
-use crate::colour::Palette;
-use crate::fleet::connection::Connected;
-use crate::fleet::deploy::source::shown_path;
-use crate::fleet::deploy::{NOTHING_DEPLOYED, failed, inquiry, names};
+use quorate_base::colour::Palette;
 use quorate_base::ident::shown;
-use quorate_exchange::deploy::rollout::{
+use quorate_fleet::CommandError;
+use quorate_fleet::connection::Connected;
+use quorate_fleet::deploy::source::shown_path;
+use quorate_fleet::deploy::{NOTHING_DEPLOYED, failed, inquiry, names};
+use quorate_fleet::rollout::{
     CollectorOutcomes, DeployResult, RollbackResult, RolloutError, StepResult, StopCause,
 };
 

@@ -7,21 +7,21 @@ use super::{
     Output, READ_EXIT_CODES, Submit, accept, chosen, live, read_source, show, some_host_follows,
     steps, with_new,
 };
+use crate::cli::confirmation;
 use crate::cli::connection::Connection;
-use crate::cli::consent;
 use crate::cli::flags::{self, Flag, Shared as _};
 use crate::cli::outcome::{CommandResult, Completed};
-use crate::cli::request::CommandError;
-use crate::fleet::connection::Connected;
-use crate::fleet::deploy::check::{
+use quorate_base::duration;
+use quorate_base::stderr::tell;
+use quorate_fleet::CommandError;
+use quorate_fleet::connection::Connected;
+use quorate_fleet::deploy::secrets::Secrets;
+use quorate_fleet::deploy::{destructive_text, names, source};
+use quorate_fleet::known::Known;
+use quorate_fleet::plan::check::{
     ANSWER_LIMIT, Change, Checked, Depth, HostAnswers, check, returning_changes,
 };
-use crate::fleet::deploy::secrets::Secrets;
-use crate::fleet::deploy::{harm_text, names, source};
-use crate::fleet::known::Known;
-use crate::stderr::tell;
-use quorate_base::duration;
-use quorate_exchange::deploy::Step;
+use quorate_fleet::rollout::steps::Step;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -133,7 +133,7 @@ impl Plan {
         tell(&checked.warnings);
         tell(returning_changes(store, &known, &source.directory, &checked.hosts).await?);
         tell(checked.turn_warnings(&known));
-        tell(harm_text::warnings(&checked.harms));
+        tell(destructive_text::warnings(&checked.harms));
 
         let changed = secrets.changed_keys();
         if !changed.is_empty() {
@@ -196,6 +196,6 @@ impl Plan {
         if self.allow_incomplete {
             advised += " --allow-incomplete";
         }
-        advised + &consent::flag(&checked.harms)
+        advised + &confirmation::flag(&checked.harms)
     }
 }

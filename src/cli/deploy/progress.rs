@@ -4,14 +4,14 @@ use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use super::{Output, advice, forecast, outcome, show};
-use crate::colour::Palette;
-use crate::fleet::ask::plain;
-use crate::fleet::deploy::check::Checked;
-use crate::fleet::deploy::{harm_text, names};
-use crate::stderr::tell;
+use quorate_base::colour::Palette;
 use quorate_base::ident::{HostName, shown};
-use quorate_exchange::deploy::progress::grouped;
-use quorate_exchange::deploy::rollout::{RolloutExcuse, RolloutProgress};
+use quorate_base::stderr::tell;
+use quorate_exchange::deploys::progress::grouped;
+use quorate_fleet::ask::plain;
+use quorate_fleet::deploy::{destructive_text, names};
+use quorate_fleet::plan::check::Checked;
+use quorate_fleet::rollout::{RolloutExcuse, RolloutProgress};
 use quorate_kinds::risk::{Trigger, needs_confirmation};
 
 /// A log names the awaited hosts only after this time. A usual deploy then prints the same on a
@@ -66,7 +66,7 @@ pub(super) fn print(progress: RolloutProgress, checked: &Checked, output: &Outpu
         RolloutProgress::TurningBack(mut harms) => {
             // The hosts hold the other changes, and list them afterwards.
             harms.changes.retain(|it| !needs_confirmation(it.effect, Trigger::FailedStep.into()));
-            tell(harm_text::change_lines(&harms, palette) + &forecast::lines(checked));
+            tell(destructive_text::change_lines(&harms, palette) + &forecast::lines(checked));
         }
         RolloutProgress::MarkedRolledBack(ids) => {
             output.progress(format_args!("deploy {}  rolled back\n", show::numbers(&ids)));

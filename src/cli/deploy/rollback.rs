@@ -6,18 +6,19 @@ use serde_json::{Value as Json, json};
 use super::console::DeployConsole;
 use super::held::{self, Held};
 use super::{Approval, EXIT_HOSTS, Output, outcome, show, steps};
-use crate::cli::consent;
+use crate::cli::confirmation;
 use crate::cli::flags::{Flag, Shared as _};
 use crate::cli::outcome::{CommandResult, Completed};
-use crate::colour::Palette;
-use crate::fleet::connection::Connected;
-use crate::fleet::deploy::check::Checked;
-use crate::fleet::deploy::driver::RolloutDriver;
-use crate::fleet::known::Known;
+use quorate_base::colour::Palette;
 use quorate_base::ident::shown;
-use quorate_exchange::deploy::Step;
-use quorate_exchange::deploy::rollout::{
-    HostStates, RollbackRequest, RollbackResult, RolloutGoal, RolloutMachine, RolloutOutcome,
+use quorate_exchange::deploys::progress::HostStates;
+use quorate_fleet::connection::Connected;
+use quorate_fleet::deploy::driver::RolloutDriver;
+use quorate_fleet::known::Known;
+use quorate_fleet::plan::check::Checked;
+use quorate_fleet::rollout::steps::Step;
+use quorate_fleet::rollout::{
+    RollbackRequest, RollbackResult, RolloutGoal, RolloutMachine, RolloutOutcome,
 };
 
 pub(super) const EXAMPLES: &str = "\
@@ -111,7 +112,7 @@ async fn answer(
         let mut document = document(&rollback.ids, rollback.newest, &rollback.states);
         outcome::add_collectors(&mut document, &rollback.collectors);
         undos.add_to(&mut document);
-        consent::add_to(&mut document, &checked.harms);
+        confirmation::add_to(&mut document, &checked.harms);
         held.add_to(&mut document);
         show::document(&document)
     } else {

@@ -7,24 +7,24 @@ use std::path::Path;
 use serde_json::{Value as Json, json};
 
 use super::{forecast, now_seconds};
-use crate::cli::consent;
+use crate::cli::confirmation;
 use crate::cli::request::table;
-use crate::colour::{Palette, Tone};
-use crate::fleet::ask::plain;
-use crate::fleet::deploy::check::Checked;
-use crate::fleet::deploy::harm_text;
-use crate::fleet::deploy::secrets::NewReaders;
-use crate::fleet::deploy::source::shown_path;
-use crate::fleet::known::Known;
-pub(super) use crate::protocol::status;
-use crate::stderr::tell;
+pub(super) use quorate_agent::api::status;
+use quorate_base::colour::{Palette, Tone};
 use quorate_base::ident::{HostName, ResourceId, counted, shown, shown_up_to};
+use quorate_base::stderr::tell;
 use quorate_cluster::time;
-use quorate_exchange::deploy::Step;
-use quorate_exchange::deploy::preview::{Difference, ResourceChange};
-pub(super) use quorate_exchange::deploy::progress;
-use quorate_exchange::deploy::progress::{HostState, grouped};
-use quorate_exchange::deploy::verdict::{self, DeployVerdict};
+pub(super) use quorate_exchange::deploys::progress;
+use quorate_exchange::deploys::progress::{HostState, grouped};
+use quorate_fleet::ask::plain;
+use quorate_fleet::deploy::destructive_text;
+use quorate_fleet::deploy::secrets::NewReaders;
+use quorate_fleet::deploy::source::shown_path;
+use quorate_fleet::known::Known;
+use quorate_fleet::plan::check::Checked;
+use quorate_fleet::plan::preview::{Difference, ResourceChange};
+use quorate_fleet::rollout::steps::Step;
+use quorate_fleet::rollout::verdict::{self, DeployVerdict};
 
 /// The width of the first column.
 const COLUMN: usize = 8;
@@ -397,7 +397,7 @@ fn plan_document(mut document: Json, checked: &Checked, diff: bool) -> String {
     if !guards.is_empty() {
         document["guards"] = guards.into();
     }
-    consent::add_to(&mut document, &checked.harms);
+    confirmation::add_to(&mut document, &checked.harms);
     forecast::add_to(&mut document, checked);
     let keys = document.as_object().into_iter().flatten();
     let mut members: Vec<String> = keys.map(|(key, value)| format!(r#""{key}":{value}"#)).collect();
@@ -437,10 +437,10 @@ pub(super) fn rollback_plan(
     } else {
         change_lines(&groups, Palette::stdout())
     };
-    lines += &harm_text::change_lines(&checked.harms, Palette::stdout());
+    lines += &destructive_text::change_lines(&checked.harms, Palette::stdout());
     lines += &forecast::lines(checked);
     lines.extend((0..steps.len()).map(|at| rollback_step(steps, at)));
-    let flags = consent::flag(&checked.harms) + &steps_flag(&options.steps);
+    let flags = confirmation::flag(&checked.harms) + &steps_flag(&options.steps);
     let from = ids.last().copied().unwrap_or_default();
     let to = options.to.map(|to| format!(" {to}")).unwrap_or_default();
     format!(
@@ -484,7 +484,7 @@ pub(super) fn plan(
         true => "nothing would change\n".to_owned(),
         false => change_lines(&groups, Palette::stdout()),
     });
-    text += &harm_text::change_lines(&checked.harms, Palette::stdout());
+    text += &destructive_text::change_lines(&checked.harms, Palette::stdout());
     text += &forecast::lines(checked);
     // A single host has nobody to take turns with.
     for service in checked.services.iter().filter(|it| it.hosts.len() > 1 || it.min_up > 0) {

@@ -1,11 +1,11 @@
 //! Finds the hosts that the values of `--steps` name.
 
-use crate::cli::request::CommandError;
-use crate::fleet::known::{Known, read_directory};
-use crate::fleet::select;
 use quorate_base::ident::HostName;
 use quorate_base::store::Store;
-use quorate_exchange::deploy::{Directory, Step};
+use quorate_exchange::deploys::Directory;
+use quorate_fleet::known::{Known, read_directory};
+use quorate_fleet::rollout::steps::Step;
+use quorate_fleet::{CommandError, select};
 use quorate_template::matching::Globs;
 
 /// Replaces each group and label with its patterns. `on` has the targets of the deploy.

@@ -13,26 +13,26 @@ use super::{
     steps, with_new,
 };
 use crate::cli::outcome::{CommandResult, Completed};
-use crate::cli::request::CommandError;
-use crate::cli::{consent, flags, remote};
-use crate::colour::Palette;
-use crate::fleet::connection::Connected;
-use crate::fleet::deploy::check::{Change, Depth, check};
-use crate::fleet::deploy::driver::RolloutDriver;
-use crate::fleet::deploy::secrets::Secrets;
-use crate::fleet::deploy::{inquiry, source};
-use crate::fleet::known::Known;
-use crate::stderr::tell;
+use crate::cli::{confirmation, flags, remote};
+use quorate_base::colour::Palette;
 use quorate_base::ident::HostName;
+use quorate_base::stderr::tell;
 use quorate_base::task;
-use quorate_exchange::deploy::Deploys;
-use quorate_exchange::deploy::harm::Harms;
-use quorate_exchange::deploy::progress::HostState;
-use quorate_exchange::deploy::rollout::{
-    self, DeployRequest, DeployResult, KnownHosts, RolloutError, RolloutGoal, RolloutMachine,
-    RolloutOutcome, StopCause,
+use quorate_exchange::deploys::Deploys;
+use quorate_exchange::deploys::destructive::DestructiveChanges;
+use quorate_exchange::deploys::progress::{HostState, KnownHosts};
+use quorate_fleet::CommandError;
+use quorate_fleet::connection::Connected;
+use quorate_fleet::deploy::driver::RolloutDriver;
+use quorate_fleet::deploy::secrets::Secrets;
+use quorate_fleet::deploy::{inquiry, source};
+use quorate_fleet::known::Known;
+use quorate_fleet::plan::check::{Change, Depth, check};
+use quorate_fleet::rollout::verdict::DeployVerdict;
+use quorate_fleet::rollout::{
+    self, DeployRequest, DeployResult, RolloutError, RolloutGoal, RolloutMachine, RolloutOutcome,
+    StopCause,
 };
-use quorate_exchange::deploy::verdict::DeployVerdict;
 
 pub(super) async fn run(
     path: &Path,
@@ -70,7 +70,7 @@ pub(super) async fn run(
         secrets: &secrets,
         submit: &submit,
         undone: BTreeMap::new(),
-        harms: Harms::default(),
+        harms: DestructiveChanges::default(),
     };
     if let Some(error) = seal_error {
         // Report the mistakes in the site first. They need no key.
@@ -213,7 +213,7 @@ fn document(result: &DeployResult, deploy: &NewDeploy<'_>) -> Json {
         document["stopped_on"] = step.stopping.iter().map(|host| host.as_str()).collect();
     }
     outcome::add_collectors(&mut document, &result.collectors);
-    consent::add_to(&mut document, &deploy.harms);
+    confirmation::add_to(&mut document, &deploy.harms);
     document
 }
 

@@ -14,12 +14,12 @@ use serde_json::json;
 use self::typos::NamedHost;
 use super::flags::{self, Flag, Shared as _};
 use super::outcome::{CommandResult, Completed};
-use super::request::CommandError;
 use super::trial::{Bundle, NodeFlags, as_node};
 use super::{check, companion};
-use crate::fleet::deploy::source;
 use quorate_base::ident::HostName;
-use quorate_exchange::deploy::SITE_FILE;
+use quorate_exchange::deploys::SITE_FILE;
+use quorate_fleet::CommandError;
+use quorate_fleet::deploy::source;
 use quorate_site::expand::{self, Source};
 use quorate_template::matching::ThisHost;
 

@@ -11,14 +11,15 @@ use crate::cli::agents::Which;
 use crate::cli::check;
 use crate::cli::connection::Connection;
 use crate::cli::inventory::Listed;
-use crate::cli::request::{CommandError, ask, document};
-use crate::protocol::socket::Topic;
-use crate::protocol::status::Status;
+use crate::cli::request::{ask, document};
+use quorate_agent::api::socket::Topic;
 use quorate_base::ident::HostName;
-use quorate_exchange::exchange::Policy;
-use quorate_exchange::exchange::publish::plan::{self, Sealing, WantedExport};
-use quorate_exchange::exchange::records::record::{json_fields, sealed_to, shown};
-use quorate_exchange::exchange::requests::{Answer, Request, listing};
+use quorate_exchange::exports::Policy;
+use quorate_exchange::exports::publish::wanted::{self, Sealing, WantedExport};
+use quorate_exchange::exports::records::record::{json_fields, sealed_to, shown};
+use quorate_exchange::exports::requests::{Answer, Request, listing};
+use quorate_fleet::CommandError;
+use quorate_protocol::status::Status;
 use quorate_template::matching::ThisHost;
 
 /// One export of this host that differs between the given graph file and the store.
@@ -55,7 +56,7 @@ pub(super) fn run(which: &Which, file: &Path, json: bool) -> Result<String, Comm
     let me = ThisHost { labels: labels.unwrap_or_default(), ..ThisHost::new(host) };
     let policy =
         view.policy.map_or(Policy::Absent, |one| Policy::decode(one.to_string().as_bytes()));
-    let found = differences(&plan::wanted(&program, &me, &policy), &own);
+    let found = differences(&wanted::wanted(&program, &me, &policy), &own);
     if json {
         return document(&serde_json::json!({"v": 1, "host": me.host.as_str(), "diff": found}));
     }
@@ -136,7 +137,7 @@ fn render(found: &[Difference], there: usize) -> String {
 mod tests {
     use super::*;
     use quorate_base::spec::{Fields, HostSelector, Value};
-    use quorate_exchange::exchange::requests::listing::Row;
+    use quorate_exchange::exports::requests::listing::Row;
 
     #[test]
     fn diff_shows_new_changed_rejected_and_withdrawn_exports() {

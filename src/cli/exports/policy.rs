@@ -8,18 +8,19 @@ use clap::Subcommand;
 
 use super::counted;
 use crate::cli::check;
+use crate::cli::confirmation::Confirmation;
 use crate::cli::connection::Connection;
-use crate::cli::consent::Consent;
 use crate::cli::flags::{Flag, Shared as _};
-use crate::cli::request::{CommandError, EXIT_CODES, document, read as read_site};
+use crate::cli::request::{EXIT_CODES, document, read as read_site};
 use crate::cli::settings::SettingsChange;
 use quorate_base::ident::HostName;
 use quorate_base::spec::rule::PolicyRule;
-use quorate_exchange::exchange::records::record::shown;
-use quorate_exchange::exchange::requests::listing::Row;
-use quorate_exchange::exchange::requests::{Answer, PolicyView, Request};
-use quorate_exchange::exchange::site::policy::{self, Policy};
-use quorate_exchange::exchange::{Address, HostInfo, Site};
+use quorate_exchange::exports::operator_settings::policy::{self, Policy};
+use quorate_exchange::exports::records::record::shown;
+use quorate_exchange::exports::requests::listing::Row;
+use quorate_exchange::exports::requests::{Answer, PolicyView, Request};
+use quorate_exchange::exports::{Address, HostInfo, OperatorSettings};
+use quorate_fleet::CommandError;
 use quorate_kinds::kind::{self, Power};
 use quorate_site::yaml;
 
@@ -92,7 +93,7 @@ enum Verb {
         #[command(flatten)]
         args: WithFile,
         #[command(flatten)]
-        consent: Consent,
+        consent: Confirmation,
     },
     /// Remove the policy
     #[command(after_help = format!("Examples:\n  quorate exports policy clear\n\n{EXIT_CODES}"))]
@@ -100,7 +101,7 @@ enum Verb {
         #[command(flatten)]
         ask: Ask,
         #[command(flatten)]
-        consent: Consent,
+        consent: Confirmation,
     },
 }
 
@@ -134,10 +135,11 @@ pub(super) fn run(args: &Args) -> Result<String, CommandError> {
 fn replace(
     rules: Option<Vec<PolicyRule>>,
     ask: &Ask,
-    consent: &Consent,
+    consent: &Confirmation,
 ) -> Result<String, CommandError> {
     let policy = rules.as_ref().and_then(|all| serde_json::from_slice(&policy::encode(all)).ok());
-    let edit = |site: &mut Site| site.policy = rules.map_or(Policy::Absent, Policy::Rules);
+    let edit =
+        |site: &mut OperatorSettings| site.policy = rules.map_or(Policy::Absent, Policy::Rules);
     let change = SettingsChange { connection: &ask.connection, consent, json: ask.json };
     change.make(edit, vec![Request::SetPolicy { policy }])
 }
@@ -150,7 +152,7 @@ fn read(file: &Path) -> Result<Vec<PolicyRule>, CommandError> {
         read.map_err(|why| CommandError::failed(format!("cannot read standard input: {why}")))?;
         ("-".to_owned(), text)
     } else {
-        let text = crate::agent::graph_file::read::read(file).map_err(CommandError::failed)?;
+        let text = quorate_agent::graph_file::read::read(file).map_err(CommandError::failed)?;
         (file.display().to_string(), text)
     };
     let (rules, found) = yaml::policy(&text);

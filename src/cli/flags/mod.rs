@@ -17,10 +17,10 @@ use std::time::Duration;
 use clap::Arg;
 use clap::builder::ValueParser;
 
-use crate::fleet::CommandError;
 use quorate_base::duration::{self, DurationError};
 use quorate_base::ident::shown;
-use quorate_exchange::deploy::SITE_FILE;
+use quorate_exchange::deploys::SITE_FILE;
+use quorate_fleet::CommandError;
 
 /// The heading of the flags that choose an agent or a cluster.
 pub(super) const CONNECTION: &str = "Connection";

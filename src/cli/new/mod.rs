@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 
 use serde_json::json;
 
-use super::request::CommandError;
 use super::schema::Subject;
 use crate::cli::flags::{Flag, Shared as _};
 use crate::cli::outcome::{CommandResult, Completed};
 use quorate_base::ident::shown_up_to;
-use quorate_exchange::deploy::SITE_FILE;
+use quorate_exchange::deploys::SITE_FILE;
+use quorate_fleet::CommandError;
 
 const FILES: [(&str, &str); 5] = [
     (SITE_FILE, include_str!("site/site.yaml")),

@@ -7,8 +7,7 @@ use std::sync::Arc;
 use dice::Dice;
 use quorate::graph::Graph;
 use quorate::ident::ResourceId;
-use quorate::spec::Value;
-use quorate_base::spec::UndoWhen;
+use quorate_base::spec::{UndoWhen, Value};
 use quorate_engine::undo::{
     Conditions, Effect, Event, Inputs, Owners, Plan, RunResults, Supply, Undoer,
 };

@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use dice::Dice;
-use quorate::agent::deploys::selection::Selection;
-use quorate::deploy::consent::{PreviewRecord, UndoCommand};
-use quorate::deploy::harm::Harms;
-use quorate::deploy::{DeployRecord, Deploys, RolledBack, RunningDeploy};
 use quorate::ident::HostName;
+use quorate_agent::deploys::selection::Selection;
 use quorate_engine::undo::{
     Conditions, Event, Undoer, history_after_deploy, history_after_rollback,
 };
+use quorate_exchange::deploys::confirmation::{PreviewRecord, UndoCommand};
+use quorate_exchange::deploys::destructive::DestructiveChanges;
+use quorate_exchange::deploys::{DeployRecord, Deploys, RolledBack, RunningDeploy};
 use quorate_kinds::ledger::history::{History, fingerprint, site_subject};
 use quorate_kinds::ledger::{Deploy, Revision};
 
@@ -61,7 +61,7 @@ impl StoredDeploy {
         if !showing.is_confirmed {
             return shown;
         }
-        let mut harms = Harms::default();
+        let mut harms = DestructiveChanges::default();
         for vertex in showing.commands.iter().map(|object| self.edition.resource(*object)) {
             harms.commands.push(UndoCommand {
                 host: host_name(),

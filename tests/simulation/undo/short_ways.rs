@@ -8,10 +8,9 @@ use std::sync::Arc;
 
 use dice::Dice;
 use quorate::diag::Diagnostic;
-use quorate::facts::Facts;
 use quorate::graph::{Graph, Program, compile};
 use quorate::ident::{HostName, ResourceId};
-use quorate::matching::ThisHost;
+use quorate_base::facts::Facts;
 use quorate_base::spec::UndoPolicy;
 use quorate_engine::undo::{
     Conditions, Effect, Event, InSource, Inputs, Owners, RunResults, SiteQueries, Undoer,
@@ -21,6 +20,7 @@ use quorate_kinds::ledger::{
     Basis, Deploy, Entries, Entry, Fate, Ledger, Part, Settlement, View, digest,
 };
 use quorate_site::expand::{self, CompiledRoles, Files, Memo, Reading, Roles, Source};
+use quorate_template::ThisHost;
 
 use super::for_each_seed;
 use super::promise::{check_same_plan, check_settled};

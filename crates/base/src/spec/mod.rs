@@ -11,7 +11,7 @@ use crate::ident::ResourceId;
 
 mod fields;
 mod health_terms;
-mod lifetime;
+pub mod lifetime;
 mod meta;
 pub mod rule;
 mod undo_policy;

@@ -124,7 +124,7 @@ pub enum Take {
 
 /// A risk that a collect rule must accept explicitly with `allow`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Consent {
+pub enum Allowance {
     /// Allows the rule to collect resources that run programs or change the system, such as `exec`.
     Power,
     /// Allows collected resources to remove files on this host.
@@ -141,24 +141,24 @@ pub enum Consent {
     Unauthenticated,
 }
 
-impl Consent {
+impl Allowance {
     /// All values that `allow` accepts.
-    pub const ALL: [Consent; 5] = [
-        Consent::Power,
-        Consent::Remove,
-        Consent::Setid,
-        Consent::LocalSource,
-        Consent::Unauthenticated,
+    pub const ALL: [Allowance; 5] = [
+        Allowance::Power,
+        Allowance::Remove,
+        Allowance::Setid,
+        Allowance::LocalSource,
+        Allowance::Unauthenticated,
     ];
 
     /// The value as written in `allow`.
     pub fn as_str(self) -> &'static str {
         match self {
-            Consent::Power => "power",
-            Consent::Remove => "remove",
-            Consent::Setid => "setid",
-            Consent::LocalSource => "local-source",
-            Consent::Unauthenticated => "unauthenticated",
+            Allowance::Power => "power",
+            Allowance::Remove => "remove",
+            Allowance::Setid => "setid",
+            Allowance::LocalSource => "local-source",
+            Allowance::Unauthenticated => "unauthenticated",
         }
     }
 }

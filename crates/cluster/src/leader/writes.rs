@@ -9,7 +9,7 @@ use super::sightings::Update;
 use crate::records::keys::{
     self, AwayRecord, ChangeRecord, ClusterRecord, ControllerRecord, EndpointsRecord,
     HistoryRecord, HostRecord, LastSeenRecord, LeaveRecord, MemberRecord, NominateRecord,
-    OrderRecord, PerHost, QuarantineRecord, SizeRecord, VolunteerRecord,
+    OrderRecord, PerHost, QuarantineRecord, SizeRecord, SpareRecord,
 };
 use quorate_base::store::{Compare, LeaseId, Op, Txn};
 
@@ -93,7 +93,7 @@ pub fn claim(host: &str, record: &HostRecord, seen: Option<i64>, lease: LeaseId)
 }
 
 /// Writes the host's offer to run etcd.
-pub fn volunteer(host: &str, offer: &VolunteerRecord, claim: NameClaim) -> Txn {
+pub fn volunteer(host: &str, offer: &SpareRecord, claim: NameClaim) -> Txn {
     Txn {
         when: vec![claim.holds(host)],
         then: vec![put(PerHost::Volunteer.of(host), keys::write(offer), Some(claim.lease))],

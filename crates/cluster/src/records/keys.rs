@@ -185,7 +185,7 @@ macro_rules! decode_by_version {
 pub(crate) use decode_by_version;
 
 decode_by_version!(ClusterRecord, SizeRecord, ControllerRecord, ChangeRecord, EndpointsRecord);
-decode_by_version!(HostRecord, VolunteerRecord, NominateRecord, LeaveRecord, AwayRecord);
+decode_by_version!(HostRecord, SpareRecord, NominateRecord, LeaveRecord, AwayRecord);
 decode_by_version!(QuarantineRecord, OrderRecord, MemberRecord, IssuedRecord, RevokedRecord);
 decode_by_version!(LastSeenRecord);
 
@@ -301,7 +301,7 @@ pub struct HostRecord {
 
 /// The record under the key `volunteer/H`: the offer of host H to run etcd.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct VolunteerRecord {
+pub struct SpareRecord {
     /// The format version ([`VERSION`]).
     pub v: u32,
     /// The random ID that identifies the agent's state directory.
@@ -604,7 +604,7 @@ mod tests {
             read(br#"{"v":1,"instance":"i","member":"0000000000000007","reason":"leave"}"#)
                 .expect("a wish without a deadline");
         assert_eq!(leave.deadline, None);
-        let offer: VolunteerRecord =
+        let offer: SpareRecord =
             read(br#"{"v":1,"instance":"i","peer":[],"client":[],"since":3,"etcd":"3.4.23"}"#)
                 .expect("an offer for now");
         assert_eq!(offer.not_before, 0);

@@ -136,7 +136,7 @@ impl Scene {
     /// Adds a spare host named `h{n}`.
     fn volunteer(&mut self, n: u64) {
         let name = format!("h{n}");
-        let offer = VolunteerRecord {
+        let offer = SpareRecord {
             v: 1,
             instance: format!("instance-{n}"),
             peer: Vec::new(),

@@ -6,7 +6,7 @@ use crate::etcd::users::{self, AuthRecord};
 use crate::member_id::parse_id;
 use crate::records::keys::{
     self, AwayRecord, ChangeRecord, ClusterRecord, ControllerRecord, EndpointsRecord, HostRecord,
-    LeaveRecord, NominateRecord, PerHost, QuarantineRecord, SizeRecord, VolunteerRecord,
+    LeaveRecord, NominateRecord, PerHost, QuarantineRecord, SizeRecord, SpareRecord,
 };
 use quorate_base::store::host_settings::HostSettings;
 use quorate_base::store::{Entry, LeaseId};
@@ -49,7 +49,7 @@ pub struct Records {
     /// The running agents.
     pub hosts: ByHost<HostRecord>,
     /// Hosts that offer to run etcd.
-    pub volunteers: ByHost<VolunteerRecord>,
+    pub volunteers: ByHost<SpareRecord>,
     /// The pending requests to remove a host's etcd member from the cluster.
     pub leaves: ByHost<LeaveRecord>,
     /// The records that tell a host to start etcd as a new member.

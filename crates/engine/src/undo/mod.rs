@@ -9,7 +9,7 @@
 //! operator. `plain` spares a plan the entries that no deploy has touched.
 
 mod collected;
-pub mod consent;
+pub mod confirmation;
 mod coverage;
 mod inputs;
 mod next_history;

@@ -11,7 +11,7 @@ use super::coverage::{Cover, Coverage};
 use super::plain::PlainSearch;
 use super::sharing::{self, OtherSites};
 use super::{
-    Certainty, Conditions, InSource, LIMIT, Owners, SiteQueries, Supply, consent, rewrites,
+    Certainty, Conditions, InSource, LIMIT, Owners, SiteQueries, Supply, confirmation, rewrites,
 };
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, UndoWhen};
@@ -215,7 +215,7 @@ fn fates<'a>(
     }
 
     plan.add_gone(gone, now);
-    consent::hold_paths_of_commands(&mut plan.revision.changed);
+    confirmation::hold_paths_of_commands(&mut plan.revision.changed);
     plan
 }
 
@@ -330,17 +330,17 @@ fn hold_of_gone(entry: &Entry, are_too_many: bool, now: &Situation<'_>) -> Optio
     let is_of_other_graph = entry.owner.graph != now.owners.graph.name;
     if is_collected(entry, now.owners) {
         // Only a command withdraws an export for good, and it has shown what follows.
-        consent::hold(entry, now.history)
+        confirmation::hold(entry, now.history)
     } else if now.doubt.is_some() {
         now.doubt
-    } else if is_of_other_graph && !consent::is_site_replaced(entry, now.history) {
+    } else if is_of_other_graph && !confirmation::is_site_replaced(entry, now.history) {
         Some(Hold::OtherGraph)
     } else if now.owners.policy.is_emptied(&entry.owner.roles) {
         Some(Hold::EmptyRole)
     } else if are_too_many && !is_edited(entry, now) && !kind::profile_of(entry).concerns_access {
         Some(Hold::TooMany)
     } else {
-        consent::hold(entry, now.history)
+        confirmation::hold(entry, now.history)
     }
 }
 
@@ -498,7 +498,7 @@ pub(super) fn claimed(
     let protects = entry.claim.aspect == Part::Existence
         && entry.owner.has_once()
         && kind::overwrites(&vertex.fields)
-        && !consent::is_confirmed(entry, history);
+        && !confirmation::is_confirmed(entry, history);
     if !protects {
         next.owner = handovers.next_owner(entry, vertex, owners);
     }
@@ -559,7 +559,7 @@ fn unclaimed(entry: &Entry, now: &Situation<'_>) -> Option<Fate> {
         fate @ Fate::Held(Hold::Unconfirmed)
             if is_rolled_back
                 && entry.in_rollback
-                && !consent::is_confirmed(entry, now.history) =>
+                && !confirmation::is_confirmed(entry, now.history) =>
         {
             Some(fate)
         }
@@ -567,7 +567,7 @@ fn unclaimed(entry: &Entry, now: &Situation<'_>) -> Option<Fate> {
             Some(hold) if acts(entry) => Some(Fate::Held(hold)),
             _ if matches!(entry.fate, Fate::Due(_)) => due(Reason::Rollback),
             _ => due(Reason::Rollback).map(|fate| match fate {
-                Fate::Due(_) => consent::hold(entry, now.history).map_or(fate, Fate::Held),
+                Fate::Due(_) => confirmation::hold(entry, now.history).map_or(fate, Fate::Held),
                 held => held,
             }),
         },

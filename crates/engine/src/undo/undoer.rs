@@ -21,7 +21,7 @@ use super::plain::PlainEntries;
 use super::plan::{Plan, holds, plan};
 use super::{
     Arrangement, Certainty, Conditions, Owners, Progress, RunResults, SiteQueries, Work, arrange,
-    consent, failing, revisions,
+    confirmation, failing, revisions,
 };
 use quorate_base::ident::ResourceId;
 use quorate_kinds::kind;
@@ -295,7 +295,7 @@ impl Undoer {
 
         let known = self.examined.len();
         for entry in &revision.changed {
-            if consent::needs_dry_run(entry, &ledger.entries[&entry.n], &conditions.history) {
+            if confirmation::needs_dry_run(entry, &ledger.entries[&entry.n], &conditions.history) {
                 self.examined.entry(entry.owner.resource.clone()).or_default();
             }
         }
@@ -306,7 +306,7 @@ impl Undoer {
             return vec![Effect::Examine(revision.changed)];
         }
         let risks = std::mem::take(&mut self.examined);
-        consent::hold_unconfirmed(&mut revision.changed, &risks, &conditions.history);
+        confirmation::hold_unconfirmed(&mut revision.changed, &risks, &conditions.history);
 
         let is_due_again = |new: &Entry| {
             new.is_due() && matches!(ledger.entries[&new.n].fate, Fate::Left | Fate::Held(_))

@@ -6,15 +6,15 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::exchange::collector::kept::KeepCause;
-use crate::exchange::collector::outcome::KeptHosts;
-use crate::exchange::collector::{
+use crate::exports::collector::kept::KeepCause;
+use crate::exports::collector::outcome::KeptHosts;
+use crate::exports::collector::{
     self, AwaitedExport, Collector, CollectorStep, FirstResults, ImpliedEdges, KeptTemplates,
     KnownExports, Problems, RuleDelay, SavedGuards,
 };
-use crate::exchange::convergence::NAMES_MAX;
-use crate::exchange::publish::plan::{self, WantedExport};
-use crate::exchange::{Address, Collection, Export, Policy, ReasonCode, Site};
+use crate::exports::convergence::NAMES_MAX;
+use crate::exports::publish::wanted::{self, WantedExport};
+use crate::exports::{Address, Collection, Export, OperatorSettings, Policy, ReasonCode};
 use quorate_base::diag::Diagnostic;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::rule::Reference;
@@ -28,8 +28,6 @@ use quorate_kinds::ledger::CollectedFrom;
 use quorate_protocol::verdict::{HostProblem, ProblemKind};
 use quorate_template::matching::ThisHost;
 
-pub mod deadlock;
-pub mod drain_traps;
 pub mod own_exports;
 
 /// Command-line settings that apply to every resource.
@@ -66,7 +64,7 @@ pub struct Input<'a> {
     /// This host, with its labels.
     pub me: &'a ThisHost,
     /// The site data: host labels, decommissioned hosts and the export policy.
-    pub site: &'a Arc<Site>,
+    pub site: &'a Arc<OperatorSettings>,
     /// The exports of all hosts.
     pub exports: &'a [Arc<Export>],
     /// Whether the agent has read all exports from the store.
@@ -156,7 +154,7 @@ struct PreviousGraph {
 struct MadeOf {
     version: u64,
     me: ThisHost,
-    site: Arc<Site>,
+    site: Arc<OperatorSettings>,
     overrides: Overrides,
 }
 
@@ -586,7 +584,7 @@ fn add_implied_edges(graph: &mut Graph, implied: &ImpliedEdges) {
 
 /// Returns the exports that this host should publish.
 pub fn exports(program: &Program, me: &ThisHost, policy: &Policy) -> Vec<WantedExport> {
-    plan::wanted(program, me, policy)
+    wanted::wanted(program, me, policy)
 }
 
 /// Returns a warning if this host's name has the wrong capitalization in a `hosts` list. An example

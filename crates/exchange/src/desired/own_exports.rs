@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::exchange::collector::{AwaitedExport, EarlierVersion};
-use crate::exchange::publish::plan;
-use crate::exchange::{Address, Content, Export, Policy};
+use crate::exports::collector::{AwaitedExport, EarlierVersion};
+use crate::exports::publish::wanted;
+use crate::exports::{Address, Content, Export, Policy};
 use quorate_base::ident::ResourceId;
 use quorate_engine::graph::{Program, RuleOrder};
 use quorate_site::expand::OUTPUT;
@@ -18,7 +18,7 @@ use quorate_template::matching::ThisHost;
 pub struct OwnExport {
     /// The resource that declares the export.
     pub resource: ResourceId,
-    /// What the export waits for before it is published, as in [`plan::WantedExport::awaits`].
+    /// What the export waits for before it is published, as in [`crate::exports::publish::wanted::WantedExport::awaits`].
     pub awaits: Option<ResourceId>,
     /// The export, whose fields may still be placeholders.
     pub export: Arc<Export>,
@@ -88,7 +88,7 @@ fn declared(program: &Program, me: &ThisHost) -> Vec<OwnExport> {
     let after_rule: Vec<_> = gathering.iter().map(|rule| order.after(&rule.id).resources).collect();
 
     // The collector applies the policy. Both lists have the order of the program.
-    let wanted = plan::wanted(&program, me, &Policy::Absent);
+    let wanted = wanted::wanted(&program, me, &Policy::Absent);
     let exporting = program.resources.iter().filter(|spec| spec.export.is_some());
     let mut all = Vec::new();
     for (spec, wanted) in exporting.zip(wanted) {

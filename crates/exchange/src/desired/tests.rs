@@ -12,12 +12,11 @@ use tracing::{Dispatch, Event, Subscriber};
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt as _};
 
 use crate::desired::{Input, Overrides, Plan, Planner};
-use crate::exchange::collector::KnownExports;
-use crate::exchange::{Address, Content, DEFAULT_CHANNEL, Export, Site};
+use crate::exports::collector::KnownExports;
+use crate::exports::{Address, Content, DEFAULT_CHANNEL, Export, OperatorSettings};
 use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::spec::{Fields, Semaphore, Value};
-use quorate_engine::graph::Program;
-use quorate_engine::graph::compile;
+use quorate_engine::graph::{Program, compile};
 use quorate_site::yaml;
 use quorate_template::matching::ThisHost;
 
@@ -58,7 +57,7 @@ struct Place {
     program: Arc<Program>,
     version: u64,
     me: ThisHost,
-    site: Arc<Site>,
+    site: Arc<OperatorSettings>,
 }
 
 static VERSIONS: AtomicU64 = AtomicU64::new(0);

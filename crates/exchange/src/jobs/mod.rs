@@ -4,6 +4,7 @@
 //! host to host.
 
 pub mod removal;
+pub mod starts;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,7 +14,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::exchange::convergence::Pause;
+use crate::exports::convergence::Pause;
 use quorate_base::seal::{PrivateKey, PublicKey};
 
 /// The format version of a [`Job`] and of an [`Outcome`].

@@ -22,11 +22,12 @@
 //! Taking a lock is also a *roll call*: the other hosts of that lock write their standings again,
 //! and the holder counts only those that are newer than its own key.
 //!
-//! [`Table`] is the content of these keys, and the locker in `quorate_host` decides what one host
+//! [`Table`] is the content of these keys, and the locker in `quorate_services` decides what one host
 //! writes.
 
 mod standing;
 mod table;
+pub mod turns;
 
 pub use self::standing::{
     FailedChange, HostStanding, ServiceChange, ServiceStanding, encode_standing,

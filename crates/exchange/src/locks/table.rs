@@ -6,7 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::standing::{self, HostStanding, ServiceStanding};
-use crate::exchange::records::keys::{self, Key};
+use crate::exports::records::keys::{self, Key};
 use quorate_base::ident::{HostName, Lenient, listed, shown};
 use quorate_base::store::{Change, Compare, Entry, LeaseId, Op, Snapshot, Txn};
 

@@ -12,7 +12,7 @@ use flate2::{Compression, GzBuilder};
 
 use crate::kind::fields::{Reader, text};
 use crate::kind::{
-    self, Aspect, Conduct, Context, FieldDef, FieldError, Harm, Hints, Kind, KindPaths, Outcome,
+    self, Aspect, Conduct, Context, Damage, FieldDef, FieldError, Hints, Kind, KindPaths, Outcome,
     Pace, Power, Resource, Stays, Watch,
 };
 use crate::shared::paths::generated::converge;
@@ -43,7 +43,7 @@ const CONDUCT: Conduct = Conduct {
     // every file that the agent can read.
     power: Power::Powerful,
     retries: |_| Some(Pace::Slow),
-    harm: Harm::NONE,
+    harm: Damage::NONE,
     runs_in_container: true,
 };
 

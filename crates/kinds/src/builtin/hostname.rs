@@ -12,7 +12,7 @@ use super::setting::{Setting, ini};
 use crate::kind::fields::Reader;
 use crate::kind::file_edit::{Edit, EditPlan};
 use crate::kind::{
-    self, Aspect, Conduct, Context, FieldDef, FieldError, Harm, Kind, Outcome, PUT_BACK, Pace,
+    self, Aspect, Conduct, Context, Damage, FieldDef, FieldError, Kind, Outcome, PUT_BACK, Pace,
     Power, Resource, Undo, UndoEffect, UndoJob, Watch, needs_root,
 };
 use crate::ledger::{Claim, Part};
@@ -50,7 +50,7 @@ const FIELDS: &[FieldDef] = &[
 const CONDUCT: Conduct = Conduct {
     power: Power::Powerful,
     retries: |_| Some(Pace::Quick),
-    harm: Harm::NONE,
+    harm: Damage::NONE,
     runs_in_container: false,
 };
 

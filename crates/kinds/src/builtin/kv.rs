@@ -11,12 +11,12 @@ use async_trait::async_trait;
 
 use crate::kind::fields::{Reader, flag, text};
 use crate::kind::{
-    self, Aspect, Conduct, Context, FieldDef, FieldError, Harm, Kind, Outcome, Pace, Power,
+    self, Aspect, Conduct, Context, Damage, FieldDef, FieldError, Kind, Outcome, Pace, Power,
     Resource, Stays, Watch, str_field,
 };
 use quorate_base::ident::{ResourceId, encode_segment};
 use quorate_base::spec::Fields;
-use quorate_base::spec::rule::Consent;
+use quorate_base::spec::rule::Allowance;
 use quorate_base::store::{Compare, Op, PREFIX, Store, StoreError, Txn};
 
 /// The timeout for reading and writing the key. It is the same as in mgmt.
@@ -45,7 +45,7 @@ const FIELDS: &[FieldDef] = &[
 const CONDUCT: Conduct = Conduct {
     power: Power::Content,
     retries: |_| Some(Pace::Quick),
-    harm: Harm::NONE,
+    harm: Damage::NONE,
     runs_in_container: true,
 };
 
@@ -61,10 +61,10 @@ pub(super) static KIND: Kind = Kind {
     ..Kind::new("kv", CONDUCT, FIELDS, build)
 };
 
-fn consents(_: &Fields, whole: &Fields) -> crate::kind::Consents {
+fn consents(_: &Fields, whole: &Fields) -> crate::kind::NeededAllowances {
     let risk = "a `kv` resource without a value deletes its key";
     let deletes = !whole.contains_key("value");
-    Vec::from_iter(deletes.then(|| (Consent::Remove, risk.to_owned())))
+    Vec::from_iter(deletes.then(|| (Allowance::Remove, risk.to_owned())))
 }
 
 /// Returns the fields for a `kv` resource that removes the key from the store. A `kv` without a

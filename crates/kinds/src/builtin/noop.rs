@@ -5,7 +5,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 
 use crate::kind::{
-    Conduct, Context, FieldDef, FieldError, Harm, Kind, Outcome, Power, Resource, Watch,
+    Conduct, Context, Damage, FieldDef, FieldError, Kind, Outcome, Power, Resource, Watch,
 };
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
@@ -14,7 +14,7 @@ const FIELDS: &[FieldDef] =
     &[FieldDef::text("comment", "a comment, which quorate ignores").also_called("fullname")];
 
 const CONDUCT: Conduct =
-    Conduct { power: Power::Inert, retries: |_| None, harm: Harm::NONE, runs_in_container: true };
+    Conduct { power: Power::Inert, retries: |_| None, harm: Damage::NONE, runs_in_container: true };
 
 /// The kind `noop`.
 pub(super) static KIND: Kind = Kind::new("noop", CONDUCT, FIELDS, build);

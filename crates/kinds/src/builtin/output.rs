@@ -15,8 +15,8 @@ use nix::sys::signal::Signal;
 use super::exec;
 use crate::kind::fields::Reader;
 use crate::kind::{
-    Conduct, Context, FieldDef, FieldError, Harm, Kind, Outcome, Power, Relations, Resource, Watch,
-    private,
+    Conduct, Context, Damage, FieldDef, FieldError, Kind, Outcome, Power, Relations, Resource,
+    Watch, private,
 };
 use quorate_base::ident::ResourceId;
 use quorate_base::secrets;
@@ -56,7 +56,7 @@ const FIELDS: &[FieldDef] = &[
 const CONDUCT: Conduct = Conduct {
     power: Power::Powerful,
     retries: |_| None,
-    harm: Harm::NONE,
+    harm: Damage::NONE,
     runs_in_container: true,
 };
 

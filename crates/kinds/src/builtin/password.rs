@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::kind::fields::Reader;
 use crate::kind::{
-    self, Conduct, Context, FieldDef, FieldError, Harm, Kind, Outcome, Pace, Power, Resource,
+    self, Conduct, Context, Damage, FieldDef, FieldError, Kind, Outcome, Pace, Power, Resource,
     Stays, Watch,
 };
 use quorate_base::ident::ResourceId;
@@ -60,7 +60,7 @@ const SENDS: &[FieldDef] = &[FieldDef::text("password", "the password")];
 const CONDUCT: Conduct = Conduct {
     power: Power::Inert,
     retries: |_| Some(Pace::Quick),
-    harm: Harm::NONE,
+    harm: Damage::NONE,
     runs_in_container: true,
 };
 

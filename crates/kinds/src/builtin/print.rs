@@ -10,7 +10,8 @@ use async_trait::async_trait;
 
 use crate::kind::fields::flag;
 use crate::kind::{
-    Conduct, Context, FieldDef, FieldError, Harm, Kind, Outcome, Power, Resource, Watch, str_field,
+    Conduct, Context, Damage, FieldDef, FieldError, Kind, Outcome, Power, Resource, Watch,
+    str_field,
 };
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
@@ -22,7 +23,7 @@ const FIELDS: &[FieldDef] = &[
 ];
 
 const CONDUCT: Conduct =
-    Conduct { power: Power::Inert, retries: |_| None, harm: Harm::NONE, runs_in_container: true };
+    Conduct { power: Power::Inert, retries: |_| None, harm: Damage::NONE, runs_in_container: true };
 
 /// The kind `print`.
 pub(super) static KIND: Kind =

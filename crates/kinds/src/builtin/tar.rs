@@ -19,7 +19,7 @@ use tar::{Builder, EntryType, Header};
 
 use crate::kind::fields::{Reader, text};
 use crate::kind::{
-    self, Aspect, Conduct, Context, FieldDef, FieldError, Harm, Hints, Kind, KindPaths, Outcome,
+    self, Aspect, Conduct, Context, Damage, FieldDef, FieldError, Hints, Kind, KindPaths, Outcome,
     Pace, Power, Resource, Stays, Watch,
 };
 use crate::shared::paths::entry::EntryKind;
@@ -58,7 +58,7 @@ const CONDUCT: Conduct = Conduct {
     // A `tar` resource from another host is dangerous: it can read any file the agent can read.
     power: Power::Powerful,
     retries: |_| Some(Pace::Slow),
-    harm: Harm::NONE,
+    harm: Damage::NONE,
     runs_in_container: true,
 };
 

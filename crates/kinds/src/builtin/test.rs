@@ -9,7 +9,7 @@ use async_trait::async_trait;
 
 use crate::kind::fields::Reader;
 use crate::kind::{
-    Conduct, Context, FieldDef, FieldError, Harm, Kind, Outcome, Power, Resource, Watch,
+    Conduct, Context, Damage, FieldDef, FieldError, Kind, Outcome, Power, Resource, Watch,
 };
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Value};
@@ -57,7 +57,7 @@ const RANGES: [(&str, i64, i64); 8] = [
 ];
 
 const CONDUCT: Conduct =
-    Conduct { power: Power::Inert, retries: |_| None, harm: Harm::NONE, runs_in_container: true };
+    Conduct { power: Power::Inert, retries: |_| None, harm: Damage::NONE, runs_in_container: true };
 
 /// The kind `test`.
 pub(super) static KIND: Kind =

@@ -11,7 +11,7 @@ use async_trait::async_trait;
 
 use crate::kind::fields::{int, mistake};
 use crate::kind::{
-    Conduct, Context, FieldDef, FieldError, Harm, Kind, Outcome, Power, Resource, Watch,
+    Conduct, Context, Damage, FieldDef, FieldError, Kind, Outcome, Power, Resource, Watch,
 };
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
@@ -25,7 +25,7 @@ const FIELDS: &[FieldDef] = &[FieldDef::seconds(
 )];
 
 const CONDUCT: Conduct =
-    Conduct { power: Power::Inert, retries: |_| None, harm: Harm::NONE, runs_in_container: true };
+    Conduct { power: Power::Inert, retries: |_| None, harm: Damage::NONE, runs_in_container: true };
 
 /// The kind `timer`.
 pub(super) static KIND: Kind = Kind::new("timer", CONDUCT, FIELDS, build);

@@ -14,7 +14,7 @@ use async_trait::async_trait;
 
 use crate::kind::fields::Reader;
 use crate::kind::{
-    Conduct, Context, FieldDef, FieldError, Harm, Kind, Outcome, Power, Resource, Watch, private,
+    Conduct, Context, Damage, FieldDef, FieldError, Kind, Outcome, Power, Resource, Watch, private,
 };
 use crate::names::SECRET;
 use quorate_base::ident::ResourceId;
@@ -33,7 +33,7 @@ const SENDS: &[FieldDef] =
     &[FieldDef::text("any", "the value"), FieldDef::text("value", "the same as `any`")];
 
 const CONDUCT: Conduct =
-    Conduct { power: Power::Inert, retries: |_| None, harm: Harm::NONE, runs_in_container: true };
+    Conduct { power: Power::Inert, retries: |_| None, harm: Damage::NONE, runs_in_container: true };
 
 /// The kind `value`.
 pub(super) static KIND: Kind =

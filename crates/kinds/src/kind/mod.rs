@@ -14,17 +14,17 @@ use async_trait::async_trait;
 use tokio_util::sync::CancellationToken;
 
 use quorate_base::ident::{HostName, ResourceId};
-use quorate_base::spec::rule::Consent;
+use quorate_base::spec::rule::Allowance;
 use quorate_base::spec::{Export, Fields, Value};
 use quorate_base::store::Store;
 
 mod braces;
+mod damage;
 pub mod default_retry;
 mod edit_group;
 mod field_def;
 pub mod fields;
 pub(crate) mod file_edit;
-mod harm;
 pub mod health;
 mod key_entry;
 pub(crate) mod line_pattern;
@@ -54,12 +54,12 @@ mod vertex;
 
 pub use unfilled::{WAITS, stand_in, unfilled, withheld};
 
+pub use self::damage::{Damage, Stake};
 pub use self::default_retry::Pace;
 pub(crate) use self::edit_group::DraftWriter;
 pub use self::edit_group::EditGroup;
 pub use self::field_def::{FieldDef, FieldType, Notation};
 pub use self::file_edit::OldEdits;
-pub use self::harm::{Harm, Stake};
 pub(crate) use self::key_entry::KeyEntry;
 pub(crate) use self::lookup::unpacked_archives;
 pub use self::lookup::{exportable, find};
@@ -99,7 +99,7 @@ pub const UNDO_FIELDS: [&str; 3] = [VALIDATE, "undocmd", "undoshell"];
 pub const VALIDATE: &str = "validate";
 
 /// What a collect rule must list under `allow`, each with the risk for the error message.
-pub(crate) type Consents = Vec<(Consent, String)>;
+pub(crate) type NeededAllowances = Vec<(Allowance, String)>;
 
 /// How much harm a resource of this kind could do to a host that collects it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -122,7 +122,7 @@ pub struct Conduct {
     /// How a failed run is repeated without `meta.retry`. `None` for a kind that runs the user's
     /// code, recovers by itself, or cannot fail.
     pub retries: fn(&Fields) -> Option<Pace>,
-    pub harm: Harm,
+    pub harm: Damage,
     /// False if a run would fail in a container, or change the machine around it. `quorate test`
     /// and `quorate dev` then only check such a resource.
     pub runs_in_container: bool,
@@ -133,7 +133,7 @@ impl Conduct {
     pub const IDLE: Conduct = Conduct {
         power: Power::Inert,
         retries: |_| None,
-        harm: Harm::NONE,
+        harm: Damage::NONE,
         runs_in_container: true,
     };
 }
@@ -177,7 +177,7 @@ pub struct Kind {
     pub warnings: fn(&ResourceId, &Fields) -> Vec<FieldError>,
     /// The consents that a collect rule needs besides `power`. The first argument holds the fields
     /// that the exporting host chose, and the second holds all fields.
-    pub consents: fn(&Fields, &Fields) -> Consents,
+    pub consents: fn(&Fields, &Fields) -> NeededAllowances,
     /// Whether a change can remove the cause of other failures, as a package does that brings the
     /// owner of a file. Failed resources then run again, if their kind `checks_first`.
     pub unblocks: bool,

@@ -1,5 +1,5 @@
 //! Tells a run which services it must not restart or stop, and takes its answer back to the agent.
-//! `quorate_host` decides about both.
+//! `quorate_services` decides about both.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -49,10 +49,10 @@ fn collected_tree_or_pattern_needs_consent() {
     let text = |text: &str| Value::Str(text.to_owned());
     let tree = Fields::from([("recurse", Value::Bool(true)), ("owner", text("app"))]);
     for (kind, fields, needed) in [
-        ("file", tree, Consent::Power),
-        ("file", Fields::from([("mode", text("u+s"))]), Consent::Setid),
-        ("line", Fields::from([("regexp", text("."))]), Consent::Remove),
-        ("line", Fields::from([("marker", text("# {mark}"))]), Consent::Remove),
+        ("file", tree, Allowance::Power),
+        ("file", Fields::from([("mode", text("u+s"))]), Allowance::Setid),
+        ("line", Fields::from([("regexp", text("."))]), Allowance::Remove),
+        ("line", Fields::from([("marker", text("# {mark}"))]), Allowance::Remove),
     ] {
         let kind = exportable().find(|it| it.name == kind).unwrap();
         let needs = (kind.consents)(&fields, &fields);

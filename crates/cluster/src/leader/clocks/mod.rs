@@ -11,7 +11,7 @@ use std::time::Duration;
 use super::decide::{DecisionInput, Learner, RemovalReason, SpareHost, UnusableReason, Voter};
 use super::eligible;
 use crate::etcd::flags::{self, Version};
-use crate::records::keys::VolunteerRecord;
+use crate::records::keys::SpareRecord;
 use crate::time::LONGEST_ABSENCE;
 use crate::topology::records::{Records, Versioned};
 use crate::topology::{Member, Topology};
@@ -224,7 +224,7 @@ impl Clocks {
         &mut self,
         seen: &Topology,
         host: &str,
-        offer: &Versioned<VolunteerRecord>,
+        offer: &Versioned<SpareRecord>,
         now: Duration,
     ) -> SpareHost {
         let Versioned { record, revision, .. } = offer;
@@ -288,7 +288,7 @@ fn replaced(seen: &Topology, member: &Member, host: &str) -> bool {
 
 /// A spare cannot join if a member already uses one of the spare's peer URLs. In that case, this
 /// function returns the reason.
-fn address(seen: &Topology, offer: &VolunteerRecord) -> Option<UnusableReason> {
+fn address(seen: &Topology, offer: &SpareRecord) -> Option<UnusableReason> {
     let same = |m: &&Member| m.peer.iter().any(|url| offer.peer.contains(url));
     let member = seen.members.iter().find(same)?;
     Some(UnusableReason::Address { host: seen.host_of(member.id) })
@@ -296,7 +296,7 @@ fn address(seen: &Topology, offer: &VolunteerRecord) -> Option<UnusableReason> {
 
 /// A spare cannot join if its etcd version is incompatible with the members' versions. In that
 /// case, this function returns the reason. A spare with an unknown version is allowed to join.
-fn version(seen: &Topology, offer: &VolunteerRecord) -> Option<UnusableReason> {
+fn version(seen: &Topology, offer: &SpareRecord) -> Option<UnusableReason> {
     let has = Version::parse(&offer.etcd)?;
     let oldest = seen.members.iter().filter_map(|m| m.status.as_ref()?.version).min()?;
     (!has.may_join(oldest)).then_some(UnusableReason::Version { has, oldest })

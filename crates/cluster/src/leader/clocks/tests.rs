@@ -80,8 +80,8 @@ pub(crate) fn agent(host: &str) -> (String, Versioned<HostRecord>) {
     (host.to_owned(), Versioned { record, revision: 1, lease: Some(LeaseId(1)) })
 }
 
-pub(crate) fn offer(host: &str, revision: i64) -> Versioned<VolunteerRecord> {
-    let record = VolunteerRecord {
+pub(crate) fn offer(host: &str, revision: i64) -> Versioned<SpareRecord> {
+    let record = SpareRecord {
         v: VERSION,
         instance: "0a1b2c3d-4e5f".into(),
         peer: vec![format!("http://{host}:2380")],
@@ -328,7 +328,7 @@ fn spare_is_unusable_until_its_record_permits_it() {
         })
     };
     assert_eq!(until(&|_| {}), Some(0));
-    let offer = |of: &mut Records, change: &dyn Fn(&mut VolunteerRecord)| {
+    let offer = |of: &mut Records, change: &dyn Fn(&mut SpareRecord)| {
         change(&mut of.volunteers.get_mut("h2").unwrap().record);
     };
     assert_eq!(until(&|of| offer(of, &|it| it.not_before = 20)), Some(20));

@@ -18,7 +18,7 @@ use crate::StartError;
 use crate::address::{CLIENT_PORT, Url};
 use crate::leader::writes::{self, NameClaim};
 use crate::records::keys::{
-    self, ClusterRecord, LeaveRecord, NominateRecord, PerHost, VolunteerRecord,
+    self, ClusterRecord, LeaveRecord, NominateRecord, PerHost, SpareRecord,
 };
 use crate::records::timers::Timers;
 use crate::runtime::{Context, fault, tls};
@@ -177,7 +177,7 @@ pub(crate) async fn volunteer(agent: &Context, since: u64, not_before: u64) -> N
             drop(agent.orders.send(crate::runtime::AgentOrder::Restart).await);
             std::future::pending::<()>().await;
         }
-        let offer = VolunteerRecord {
+        let offer = SpareRecord {
             v: keys::VERSION,
             instance: agent.instance.clone(),
             peer: agent.addresses.peer.clone(),

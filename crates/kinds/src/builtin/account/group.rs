@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use super::{Host, Obstacle, Plan, Step, check_name, is_present, number, watch};
 use crate::kind::fields::Reader;
 use crate::kind::{
-    self, Conduct, Context, FieldDef, FieldError, Harm, Kind, Name, Outcome, Pace, Power,
+    self, Conduct, Context, Damage, FieldDef, FieldError, Kind, Name, Outcome, Pace, Power,
     Relations, Resource, Stays, Watch,
 };
 use crate::shared::access::database::{Database, GROUP};
@@ -26,7 +26,7 @@ const FOREIGN_FIELDS: &[(&str, &str)] =
 const CONDUCT: Conduct = Conduct {
     power: Power::Powerful,
     retries: |_| Some(Pace::Quick),
-    harm: Harm::NONE,
+    harm: Damage::NONE,
     runs_in_container: true,
 };
 

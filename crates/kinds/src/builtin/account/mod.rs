@@ -14,10 +14,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::kind::fields::{Reader, text};
-use crate::kind::{Consents, Context, Outcome, Watch, needs_root};
+use crate::kind::{Context, NeededAllowances, Outcome, Watch, needs_root};
 use crate::shared::access::database::Database;
 use quorate_base::ident::ResourceId;
-use quorate_base::spec::rule::Consent;
+use quorate_base::spec::rule::Allowance;
 use quorate_base::spec::{Fields, Value};
 use quorate_base::task;
 use quorate_machine::process::{self, Line};
@@ -229,8 +229,8 @@ fn subject(id: &ResourceId, _: &Fields) -> Option<String> {
     Some(id.name().to_owned())
 }
 
-fn consents(given: &Fields, _: &Fields) -> Consents {
+fn consents(given: &Fields, _: &Fields) -> NeededAllowances {
     let risk = "`state: absent` removes an account on this host";
     let removes = text(given, "state") == Some("absent");
-    Vec::from_iter(removes.then(|| (Consent::Remove, risk.to_owned())))
+    Vec::from_iter(removes.then(|| (Allowance::Remove, risk.to_owned())))
 }

@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use super::{check_name, is_present, number, watch};
 use crate::kind::fields::Reader;
 use crate::kind::{
-    Conduct, Context, FieldDef, FieldError, Harm, Kind, Name, Notation, Outcome, Pace, Power,
+    Conduct, Context, Damage, FieldDef, FieldError, Kind, Name, Notation, Outcome, Pace, Power,
     Relations, Resource, Stake, Watch,
 };
 use crate::shared::access::database::{Database, GROUP, PASSWD, SHADOW};
@@ -55,11 +55,11 @@ const FOREIGN_FIELDS: &[(&str, &str)] = &[
 const CONDUCT: Conduct = Conduct {
     power: Power::Powerful,
     retries: |_| Some(Pace::Quick),
-    harm: Harm {
+    harm: Damage {
         stake: Some(Stake::Account),
         removal: Some("deletes the account {name}"),
         undo: Some("locks the account {name}, unless it was there before"),
-        ..Harm::NONE
+        ..Damage::NONE
     },
     runs_in_container: true,
 };

@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 
 use super::error::ArchiveError;
 use super::item::Token;
-use crate::builtin::file::tree_rights::unless_gone;
+use crate::builtin::file::tree_permissions::unless_gone;
 use crate::kind::Context;
 use crate::ledger::digest;
 use crate::ledger::snapshot::Snapshot;

@@ -57,7 +57,7 @@ use super::file::overrides::Decided;
 use super::file::undo::ALL_PATHS;
 use crate::kind::fields::Reader;
 use crate::kind::{
-    Conduct, Context, FieldDef, FieldError, Harm, Hints, Kind, KindPaths, Outcome, Pace,
+    Conduct, Context, Damage, FieldDef, FieldError, Hints, Kind, KindPaths, Outcome, Pace,
     PathFilter, Power, Relations, Resource, Watch,
 };
 use crate::names::ARCHIVE;
@@ -114,7 +114,7 @@ const FOREIGN_FIELDS: &[(&str, &str)] =
 const CONDUCT: Conduct = Conduct {
     power: Power::Powerful,
     retries: |_| Some(Pace::Slow),
-    harm: Harm { undo: Some("deletes the files that it has unpacked"), ..Harm::NONE },
+    harm: Damage { undo: Some("deletes the files that it has unpacked"), ..Damage::NONE },
     runs_in_container: true,
 };
 

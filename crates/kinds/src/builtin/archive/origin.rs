@@ -10,7 +10,7 @@ use ureq::http::Uri;
 use super::downloads;
 use super::error::ArchiveError;
 use super::item::{BUFFER_BYTES, hash};
-use crate::builtin::file::tree_rights::unless_gone;
+use crate::builtin::file::tree_permissions::unless_gone;
 use crate::kind::fields::{Reader, mistake, text};
 use crate::kind::{Context, FieldError};
 use crate::shared::http::download::{parse_digest_of, read_url};

@@ -10,10 +10,10 @@ use nix::unistd::{Gid, Uid};
 use super::manifest::{Manifest, Record};
 use super::plan::{Action, Plan};
 use super::survey::Survey;
-use crate::builtin::file::tree_rights::unless_gone;
+use crate::builtin::file::tree_permissions::unless_gone;
 use crate::shared::paths::entry::EntryKind;
 use crate::shared::paths::root::Root;
-use quorate_machine::permissions::{Ids, Rights, differences};
+use quorate_machine::permissions::{Ids, WantedPermissions, differences};
 
 /// The directories that were there before, and that hold nothing of others. The empty path stands
 /// for the directory of the resource.
@@ -92,7 +92,7 @@ pub(super) fn extend(
             uid = uid.filter(|_| former.users.contains(&found.attributes.uid));
             gid = gid.filter(|_| former.groups.contains(&found.attributes.gid));
         }
-        let rights = Rights { ids: Ids { uid, gid }, mode: None };
+        let rights = WantedPermissions { ids: Ids { uid, gid }, mode: None };
         if may_change && differences(found.attributes, rights).0.is_some() {
             step.action = Action::Correct;
             step.rights = rights;

@@ -13,7 +13,7 @@ use crate::builtin::file::overrides::{Decided, Overrides};
 use crate::kind::UnpackedTree;
 use crate::shared::paths::entry::EntryKind;
 use quorate_base::ident::{ResourceId, counted};
-use quorate_machine::permissions::{Ids, Rights, SET_ID_BITS, differences, kept};
+use quorate_machine::permissions::{Ids, SET_ID_BITS, WantedPermissions, differences, kept};
 
 /// Two releases can differ in thousands of files, and a few of them show the problem.
 const CONFLICTS_NAMED: usize = 3;
@@ -37,9 +37,9 @@ pub(super) struct Step {
     pub(super) index: usize,
     pub(super) action: Action,
     /// The owner and mode that the resource keeps.
-    pub(super) rights: Rights,
+    pub(super) rights: WantedPermissions,
     /// The owner and mode with which the item is written.
-    pub(super) first_rights: Rights,
+    pub(super) first_rights: WantedPermissions,
     /// Whether the item gets the time of the release, although it is not written.
     pub(super) retimes: bool,
 }
@@ -206,7 +206,7 @@ impl Situation<'_> {
         let now = found?.attributes;
         let is_opened = now.mode & !mode & OTHERS_READ != 0;
         let mode = self.mode_of(item).filter(|_| is_opened || self.declared.mode.is_some());
-        let own = Rights { ids: self.ids, mode };
+        let own = WantedPermissions { ids: self.ids, mode };
         if differences(now, own) == differences(now, trees.rest_of(own)) {
             return None;
         }
@@ -225,7 +225,7 @@ impl Situation<'_> {
         decided: Decided,
     ) -> Result<Step, ArchiveError> {
         let record = &self.records[index];
-        let own = Rights { ids: self.ids, mode: self.mode_of(item) };
+        let own = WantedPermissions { ids: self.ids, mode: self.mode_of(item) };
         let rights = decided.rest_of(own);
         let mut step =
             Step { index, action: Action::Create, rights, first_rights: own, retimes: false };

@@ -15,7 +15,7 @@ use super::kept::KeptPath;
 use super::manifest::{Manifest, UndoMark};
 use super::plan::{Action, Plan};
 use super::survey::{Found, Survey};
-use crate::builtin::file::tree_rights::unless_gone;
+use crate::builtin::file::tree_permissions::unless_gone;
 use crate::builtin::file::undo::{ALL_PATHS, Intent, is_urgent, record_parents};
 use crate::kind::{Context, InGraph};
 use crate::ledger::snapshot::{MISSING, Snapshot};
@@ -23,7 +23,7 @@ use crate::ledger::{Claim, Entry, Fate, Part, Recorder, Revision};
 use crate::names::ARCHIVE;
 use crate::shared::paths::root::Root;
 use quorate_machine::cancellation::fail_if_cancelled;
-use quorate_machine::permissions::Rights;
+use quorate_machine::permissions::WantedPermissions;
 
 pub(super) fn mark_of(entry: &Entry) -> Option<UndoMark> {
     entry.written.first().filter(|_| entry.kind == ARCHIVE)?.parse().ok()
@@ -192,7 +192,12 @@ impl<'a> Recording<'a> {
         };
         for record in plan.removals.iter().map(|index| &manifest.records[*index]) {
             if record.undo != Some(self.mark) && self.creation_of(&record.path).is_none() {
-                record_path(&record.path, Rights::default(), true, Some(MISSING.to_owned()))?;
+                record_path(
+                    &record.path,
+                    WantedPermissions::default(),
+                    true,
+                    Some(MISSING.to_owned()),
+                )?;
             }
         }
 
@@ -204,7 +209,7 @@ impl<'a> Recording<'a> {
             // What the agent has created is deleted, whatever its owner and mode.
             let is_created =
                 step.action == Action::Create || self.creation_of(&record.path).is_some();
-            let mut rights = if is_created { Rights::default() } else { step.rights };
+            let mut rights = if is_created { WantedPermissions::default() } else { step.rights };
             // Without `owner` and `group`, a replaced file passes to the agent's own user.
             if !is_created
                 && step.writes()

@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 use super::error::ArchiveError;
 use super::item::{BUFFER_BYTES, Item, Token};
 use super::manifest::{Manifest, Record};
-use crate::builtin::file::tree_rights::unless_gone;
+use crate::builtin::file::tree_permissions::unless_gone;
 use crate::shared::paths::entry::{DirEntry, EntryInfo, EntryKind};
 use crate::shared::paths::root::Root;
 use quorate_machine::cancellation::fail_if_cancelled;

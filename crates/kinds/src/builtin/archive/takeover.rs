@@ -8,7 +8,7 @@ use super::kept::{KeptFiles, KeptPath, PathToKeep};
 use super::manifest::{Manifest, Record};
 use super::plan::{Action, Plan, Step};
 use super::survey::Survey;
-use crate::builtin::file::tree_rights::unless_gone;
+use crate::builtin::file::tree_permissions::unless_gone;
 use crate::ledger::snapshot::Snapshot;
 use crate::shared::paths::root::Root;
 use quorate_base::ident::counted;

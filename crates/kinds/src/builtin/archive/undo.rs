@@ -16,7 +16,7 @@ use super::survey::{Survey, survey};
 use super::turn::Turn;
 use super::{stored, write};
 use crate::builtin::file::overrides::{Decided, Overrides};
-use crate::builtin::file::tree_rights::unless_gone;
+use crate::builtin::file::tree_permissions::unless_gone;
 use crate::builtin::pkg;
 use crate::kind::fields::text;
 use crate::kind::{DELETE, Patience, Profile, Room, Undo, UndoEffect, UndoJob};

@@ -26,7 +26,7 @@ use super::{Declaration, adoption, downloads, links, stored};
 use crate::builtin::file::effects::{group_id, user_id};
 use crate::builtin::file::overrides::Overrides;
 use crate::builtin::file::run_for;
-use crate::builtin::file::tree_rights::unless_gone;
+use crate::builtin::file::tree_permissions::unless_gone;
 use crate::kind::{Context, Outcome, PathFilter, UnpackedTree};
 use crate::ledger::digest;
 use crate::shared::paths::entry::EntryInfo;
@@ -35,7 +35,7 @@ use quorate_base::events::{self, Event, journal};
 use quorate_base::spec::{Fields, Value};
 use quorate_machine::confine::ConfinedPath;
 use quorate_machine::directory::LINKS_MAX;
-use quorate_machine::permissions::{Ids, Rights};
+use quorate_machine::permissions::{Ids, WantedPermissions};
 use quorate_machine::replaced::Replaced;
 use std::os::unix::fs::MetadataExt;
 
@@ -524,7 +524,7 @@ impl Unpacker<'_> {
         let is_owner =
             |it: &Neighbour| it.manages(path) && it.precedes(self.cx.in_graph.id(), path);
         if owns_directory && !self.neighbours.iter().any(is_owner) {
-            let ids = self.overrides.at(path).rest_of(Rights { ids, mode: None }).ids;
+            let ids = self.overrides.at(path).rest_of(WantedPermissions { ids, mode: None }).ids;
             fields.extend(ids.uid.map(|uid| ("owner", Value::Str(uid.to_string()))));
             fields.extend(ids.gid.map(|gid| ("group", Value::Str(gid.to_string()))));
         }

@@ -13,14 +13,14 @@ use super::manifest::Record;
 use super::plan::{Action, Plan, Step};
 use super::spool::Spool;
 use super::{Declaration, sparse, survey};
-use crate::builtin::file::tree_rights::unless_gone;
+use crate::builtin::file::tree_permissions::unless_gone;
 use crate::kind::Context;
 use crate::shared::paths::entry::{DirEntry, EntryKind, Filling, set_file_time};
 use crate::shared::paths::root::Root;
 use quorate_base::disk::{CHANGES, Places};
 use quorate_machine::attributes::Capabilities;
 use quorate_machine::cancellation::fail_if_cancelled;
-use quorate_machine::permissions::{Rights, SET_ID_BITS};
+use quorate_machine::permissions::{SET_ID_BITS, WantedPermissions};
 use quorate_machine::replaced::OldFile;
 
 /// Up to this many files are synced one by one. For more, the list of their paths is not worth it.
@@ -265,7 +265,7 @@ fn make_directory(root: &mut Root, record: &mut Record, step: &Step) -> io::Resu
     }
 
     let place = root.at(&record.path)?;
-    let Rights { ids, mode } = step.first_rights;
+    let WantedPermissions { ids, mode } = step.first_rights;
     match place.make_directory(ids, None) {
         Err(error) if error.kind() == ErrorKind::AlreadyExists => return Ok(()),
         made => made?,

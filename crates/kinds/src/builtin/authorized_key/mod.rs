@@ -17,7 +17,7 @@ pub(crate) use undo::{closed_key, key_of_entry, replaced_keys};
 
 use crate::kind::fields::{Reader, text};
 use crate::kind::{
-    Aspect, Conduct, Context, FieldDef, FieldError, Harm, Hints, KeyEntry, Kind, KindPaths, Name,
+    Aspect, Conduct, Context, Damage, FieldDef, FieldError, Hints, KeyEntry, Kind, KindPaths, Name,
     Outcome, Pace, Power, Relations, Resource, Stake, Watch, needs_root,
 };
 use crate::shared::access::key_search::{KEYS, look_up};
@@ -55,7 +55,7 @@ const FIELDS: &[FieldDef] = &[
 const CONDUCT: Conduct = Conduct {
     power: Power::Powerful,
     retries: |_| Some(Pace::Quick),
-    harm: Harm { stake: Some(Stake::Key), ..Harm::NONE },
+    harm: Damage { stake: Some(Stake::Key), ..Damage::NONE },
     runs_in_container: true,
 };
 

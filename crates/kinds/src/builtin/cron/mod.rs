@@ -26,7 +26,7 @@ use super::svc::{Control, Startup, State, Wanted};
 use crate::kind::fields::text;
 use crate::kind::health::Monitor;
 use crate::kind::{
-    Aspect, Conduct, Context, FieldError, Harm, Kind, Name, Outcome, Pace, Power, Relations,
+    Aspect, Conduct, Context, Damage, FieldError, Kind, Name, Outcome, Pace, Power, Relations,
     Resource, Watch,
 };
 use quorate_base::ident::ResourceId;
@@ -51,7 +51,7 @@ const FOREIGN_FIELDS: &[(&str, &str)] = &[
 const CONDUCT: Conduct = Conduct {
     power: Power::Powerful,
     retries: |_| Some(Pace::Quick),
-    harm: Harm::NONE,
+    harm: Damage::NONE,
     runs_in_container: true,
 };
 

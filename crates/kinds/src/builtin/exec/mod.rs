@@ -25,7 +25,7 @@ use guard::{Equals, Times, allows, allows_not, is_newer};
 pub(super) use self::fields::{command, main_command, timeout};
 pub(super) use self::warnings::command_warnings;
 use crate::kind::{
-    Conduct, Context, FieldError, Harm, Kind, Outcome, Power, Relations, Resource, Watch,
+    Conduct, Context, Damage, FieldError, Kind, Outcome, Power, Relations, Resource, Watch,
 };
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Value};
@@ -38,7 +38,7 @@ const FOREIGN_FIELDS: &[(&str, &str)] =
 const CONDUCT: Conduct = Conduct {
     power: Power::Powerful,
     retries: |_| None,
-    harm: Harm::NONE,
+    harm: Damage::NONE,
     runs_in_container: true,
 };
 

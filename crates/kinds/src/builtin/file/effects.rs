@@ -34,7 +34,7 @@ use quorate_machine::confine::ConfinedPath;
 use quorate_machine::directory::{OpenDirectories, OpenDirectory, missing};
 use quorate_machine::obstacle::remedy;
 use quorate_machine::path_lock;
-use quorate_machine::permissions::{Ids, Rights};
+use quorate_machine::permissions::{Ids, WantedPermissions};
 use quorate_machine::replaced::OldFile;
 
 /// The maximum number of attempts. A run tries again if another program changes the path in the
@@ -125,7 +125,8 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &FileJob<'a>) -> Result<Out
         followed_mode(path, wanted, &observed, &material, job).or(material.mode(&observed));
     let implied = implied_mode(path, wanted, &observed, copied, is_private, job);
     let mode = wanted.mode_for(&observed, ids, implied);
-    let rights = Rights { ids, mode: mode.or_else(|| kept_mode(path, wanted, &observed, job)) };
+    let rights =
+        WantedPermissions { ids, mode: mode.or_else(|| kept_mode(path, wanted, &observed, job)) };
     let actions = match plan(&observed, wanted, rights) {
         Ok(actions) => actions,
         Err(problem) if matches!(observed, Observed::Missing | Observed::Orphan) => {
@@ -149,9 +150,9 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &FileJob<'a>) -> Result<Out
         let new = next_token(&actions, &wanted.body, &mut material, job).map_err(cannot_look)?;
         let place = way.as_ref().map(DirEntry::of);
         let rights = match wanted.body {
-            _ if wanted.state == State::Absent => Rights::default(),
+            _ if wanted.state == State::Absent => WantedPermissions::default(),
             Body::Fragments(_) if wanted.symbolic_mode.is_none() => {
-                Rights { ids, mode: wanted.mode }
+                WantedPermissions { ids, mode: wanted.mode }
             }
             _ => rights,
         };
@@ -331,7 +332,7 @@ fn leave_to_batch(
     path: &Path,
     material: &mut Material<'_>,
     wanted: &Wanted,
-    (rights, new): (Rights, bool),
+    (rights, new): (WantedPermissions, bool),
     job: &FileJob<'_>,
 ) -> bool {
     let place = DirEntry::of(way);

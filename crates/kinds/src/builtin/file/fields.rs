@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use super::path::{clean_path, declared_path};
 use super::plan::{Body, Declared, Fragment, State, Wanted};
-use super::tree_rights::TreeModes;
+use super::tree_permissions::TreeModes;
 use crate::kind::fields::{flag, has_nul, list, mistake, no_nul, text, too_long};
 use crate::kind::validation::Changes;
 use crate::kind::{FieldError, VALIDATE, str_field, validation};

@@ -27,7 +27,7 @@ use quorate_machine::atomic_write::os_reason;
 use quorate_machine::confine::ConfinedPath;
 use quorate_machine::directory::missing;
 use quorate_machine::own_moves::MoveAnnouncer;
-use quorate_machine::permissions::{Ids, Rights};
+use quorate_machine::permissions::{Ids, WantedPermissions};
 use quorate_machine::replaced::{OldFile, read_content};
 use quorate_machine::staged::Staged;
 
@@ -425,7 +425,7 @@ fn record(
         let mode =
             now.map_or(want.mode & tree::COPIED_BITS, |now| terms.copied_mode(path, want, now));
         let mode = (!matches!(want.form, Form::Link(_))).then_some(mode);
-        let rights = Rights { ids: terms.ids, mode };
+        let rights = WantedPermissions { ids: terms.ids, mode };
         let intent =
             Intent { path: whole, place, rights, has_content: want.form != Form::Directory, new };
         intent.record(recorder, job.state_dir).map_err(Trouble::Failed)?;

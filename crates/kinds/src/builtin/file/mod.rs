@@ -14,7 +14,7 @@
 //! user owns it. A link is also trusted if it is in a safe directory. A safe directory belongs to
 //! root or to the agent's user, and is writable only by its owner.
 
-mod consents;
+mod allowances;
 mod content;
 pub mod copied_mode;
 pub(super) mod effects;
@@ -28,7 +28,7 @@ mod spared;
 mod staged;
 pub mod template;
 mod tree;
-pub(super) mod tree_rights;
+pub(super) mod tree_permissions;
 pub mod undo;
 mod warnings;
 
@@ -42,7 +42,7 @@ use plan::{Body, Wanted};
 use super::pkg::keys;
 use crate::kind::fields::flag;
 use crate::kind::{
-    Aspect, Conduct, Context, FieldDef, FieldError, Harm, Hints, Kind, KindPaths, Outcome, Pace,
+    Aspect, Conduct, Context, Damage, FieldDef, FieldError, Hints, Kind, KindPaths, Outcome, Pace,
     Power, Resource, Watch,
 };
 use quorate_base::ident::ResourceId;
@@ -158,7 +158,7 @@ const FOREIGN_FIELDS: &[(&str, &str)] = &[
 const CONDUCT: Conduct = Conduct {
     power: Power::Content,
     retries: |fields| Some(if fields.contains_key("url") { Pace::Slow } else { Pace::Quick }),
-    harm: Harm { removal: Some("deletes it"), ..Harm::NONE },
+    harm: Damage { removal: Some("deletes it"), ..Damage::NONE },
     runs_in_container: true,
 };
 
@@ -177,7 +177,7 @@ pub(crate) static KIND: Kind = Kind {
     aspects,
     warnings: warnings::all,
     flapping_cause,
-    consents: consents::needed,
+    consents: allowances::needed,
     undo: Some(&undo::Files),
     other_names: "copy",
     foreign_fields: FOREIGN_FIELDS,

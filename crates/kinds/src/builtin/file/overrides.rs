@@ -11,7 +11,7 @@ use crate::kind::fields::{flag, text};
 use crate::kind::{InGraph, UnpackedTree, removes, unpacked_archives};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
-use quorate_machine::permissions::Rights;
+use quorate_machine::permissions::WantedPermissions;
 
 /// Whether one of two directories is the other, or lies in it.
 pub(crate) fn overlap(one: &Path, other: &Path) -> bool {
@@ -72,7 +72,7 @@ impl Decided {
     }
 
     /// The rights that are left to the tree.
-    pub(crate) fn rest_of(self, mut rights: Rights) -> Rights {
+    pub(crate) fn rest_of(self, mut rights: WantedPermissions) -> WantedPermissions {
         rights.ids.uid.take_if(|_| self.owner);
         rights.ids.gid.take_if(|_| self.group);
         rights.mode.take_if(|_| self.mode);

@@ -8,12 +8,14 @@ use std::path::PathBuf;
 
 use thiserror::Error;
 
-use super::tree_rights::TreeModes;
+use super::tree_permissions::TreeModes;
 use crate::kind::str_field;
 use crate::shared::http::download::Download;
 use crate::shared::paths::mode::Mode;
 use quorate_base::spec::Fields;
-use quorate_machine::permissions::{Attributes, Ids, MODE_MASK, Rights, differences, kept};
+use quorate_machine::permissions::{
+    Attributes, Ids, MODE_MASK, WantedPermissions, differences, kept,
+};
 
 const READ_BITS: u32 = 0o444;
 
@@ -212,13 +214,13 @@ pub(super) enum Action {
     /// Creates the missing parent directories.
     MakeParents,
     /// Creates a directory. If no mode is given, the default mode applies.
-    MakeDirectory(Rights),
+    MakeDirectory(WantedPermissions),
     /// Creates an empty file at a path that does not exist yet.
-    MakeFile(Rights),
+    MakeFile(WantedPermissions),
     /// Writes a file with the wanted content. An existing file is replaced. Its owner and mode are
     /// kept, unless the resource wants different ones.
     Write {
-        rights: Rights,
+        rights: WantedPermissions,
         new: bool,
     },
     /// Creates a symbolic link. If `new` is false, the link replaces what is at the path now.
@@ -289,7 +291,7 @@ pub(super) enum Problem {
 pub(super) fn plan(
     observed: &Observed,
     wanted: &Wanted,
-    rights: Rights,
+    rights: WantedPermissions,
 ) -> Result<Vec<Action>, Problem> {
     if wanted.state == State::Absent {
         return plan_absent(observed, wanted);
@@ -310,7 +312,7 @@ pub(super) fn plan(
         | (Observed::File { attributes, same: true }, Form::File | Form::AnyFile)
         | (Observed::File { attributes, .. }, Form::AnyFile) => Ok(plan_rights(attributes, rights)),
         (Observed::Link { attributes, same: true }, Form::Link) => {
-            Ok(plan_rights(attributes, Rights { mode: None, ..rights }))
+            Ok(plan_rights(attributes, WantedPermissions { mode: None, ..rights }))
         }
         (Observed::File { attributes, same: false }, Form::File) => {
             Ok(vec![Action::Write { rights: kept(attributes, rights), new: false }])
@@ -349,7 +351,7 @@ fn replaces(wanted: &Wanted) -> bool {
     wanted.force && wanted.makes()
 }
 
-fn make(form: Form, rights: Rights, new: bool) -> Action {
+fn make(form: Form, rights: WantedPermissions, new: bool) -> Action {
     match form {
         Form::Directory => Action::MakeDirectory(rights),
         Form::Link => Action::MakeLink { ids: rights.ids, new },
@@ -382,7 +384,7 @@ fn plan_absent(observed: &Observed, wanted: &Wanted) -> Result<Vec<Action>, Prob
     }
 }
 
-fn plan_rights(there: Attributes, rights: Rights) -> Vec<Action> {
+fn plan_rights(there: Attributes, rights: WantedPermissions) -> Vec<Action> {
     let (ids, mode) = differences(there, rights);
     let mode = mode.map(|to| Action::SetMode { from: there.mode & MODE_MASK, to });
     ids.map(Action::SetOwner).into_iter().chain(mode).collect()

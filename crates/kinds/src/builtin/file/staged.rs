@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use crate::shared::paths::entry::{DirEntry, Filling, is_ours_alone};
 use quorate_machine::confine::ConfinedPath;
 use quorate_machine::own_moves::MoveAnnouncer;
-use quorate_machine::permissions::Rights;
+use quorate_machine::permissions::WantedPermissions;
 use quorate_machine::staged::Staged;
 
 /// A batch holds the old content of its files in memory, so a larger file is synced alone.
@@ -24,7 +24,7 @@ pub(super) fn fits(place: &DirEntry<'_>, path: &Path) -> bool {
 pub(super) fn write(
     (place, at): (&DirEntry<'_>, ConfinedPath<'_>),
     filling: Filling<'_>,
-    rights: Rights,
+    rights: WantedPermissions,
     sources: Option<Vec<PathBuf>>,
     mover: &MoveAnnouncer,
 ) -> io::Result<Staged> {

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use thiserror::Error;
 
 use crate::shared::paths::privacy::without_new_readers;
-use quorate_machine::permissions::{Attributes, Ids, Rights, differences, kept};
+use quorate_machine::permissions::{Attributes, Ids, WantedPermissions, differences, kept};
 
 /// The mode bits that a copy gets from its source. The set-user-id, set-group-id and sticky bits
 /// are never copied.
@@ -102,10 +102,10 @@ pub(super) enum Step {
     Remove(PathBuf),
     /// Removes a directory with all its content.
     RemoveTree(PathBuf),
-    MakeDirectory(PathBuf, Rights),
+    MakeDirectory(PathBuf, WantedPermissions),
     Write {
         path: PathBuf,
-        rights: Rights,
+        rights: WantedPermissions,
         new: bool,
     },
     Link {
@@ -206,14 +206,16 @@ fn one(
     terms: &Terms,
     steps: &mut Vec<Step>,
 ) -> Result<(), Problem> {
-    let rights =
-        Rights { ids: terms.ids, mode: Some(mode_of(path, found.attributes, want, terms)) };
+    let rights = WantedPermissions {
+        ids: terms.ids,
+        mode: Some(mode_of(path, found.attributes, want, terms)),
+    };
     match (&found.thing, &want.form) {
         (Thing::Directory { .. }, Form::Directory) | (Thing::File { same: true }, Form::File) => {
             settle(path, found.attributes, rights, steps);
         }
         (Thing::Link(there), Form::Link(target)) if there == target => {
-            settle(path, found.attributes, Rights { mode: None, ..rights }, steps);
+            settle(path, found.attributes, WantedPermissions { mode: None, ..rights }, steps);
         }
         (Thing::File { same: false }, Form::File) => {
             let rights = kept(found.attributes, rights);
@@ -255,7 +257,7 @@ fn mode_of(path: &Path, there: Attributes, want: &Want, terms: &Terms) -> u32 {
     special | terms.copied_mode(path, want, there.mode)
 }
 
-fn settle(path: &Path, there: Attributes, rights: Rights, steps: &mut Vec<Step>) {
+fn settle(path: &Path, there: Attributes, rights: WantedPermissions, steps: &mut Vec<Step>) {
     let (owner, mode) = differences(there, rights);
     steps.extend(owner.map(|ids| Step::SetOwner(path.into(), ids)));
     steps.extend(mode.map(|mode| Step::SetMode(path.into(), mode)));
@@ -263,7 +265,7 @@ fn settle(path: &Path, there: Attributes, rights: Rights, steps: &mut Vec<Step>)
 
 fn make(path: &Path, want: &Want, ids: Ids, new: bool) -> Step {
     let path = path.to_path_buf();
-    let rights = Rights { ids, mode: Some(want.mode & COPIED_BITS) };
+    let rights = WantedPermissions { ids, mode: Some(want.mode & COPIED_BITS) };
     match &want.form {
         Form::Directory => Step::MakeDirectory(path, rights),
         Form::File => Step::Write { path, rights, new },

@@ -14,7 +14,7 @@ use async_trait::async_trait;
 use nix::unistd::{getegid, geteuid};
 
 use super::old_source;
-use super::tree_rights::undo::{self as tree, Attribute};
+use super::tree_permissions::undo::{self as tree, Attribute};
 use crate::builtin::pkg::keys::is_source_list;
 use crate::builtin::pkg::sources::undo;
 use crate::kind::fields::{flag, text};
@@ -36,7 +36,7 @@ use quorate_base::spec::Fields;
 use quorate_base::state_file::{self, Survives};
 use quorate_machine::atomic_write::{explain, reason};
 use quorate_machine::directory::{OpenDirectory, missing};
-use quorate_machine::permissions::{Attributes, Ids, Rights};
+use quorate_machine::permissions::{Attributes, Ids, WantedPermissions};
 use quorate_machine::{path, path_lock, small_file};
 
 const KIND: &str = "file";
@@ -68,7 +68,7 @@ pub(crate) struct Intent<'a> {
     pub(crate) path: &'a Path,
     /// `None` if the directory is missing.
     pub(crate) place: Option<DirEntry<'a>>,
-    pub(crate) rights: Rights,
+    pub(crate) rights: WantedPermissions,
     /// Whether the resource decides the content.
     pub(crate) has_content: bool,
     /// The next token of the path, if that changes.
@@ -174,7 +174,7 @@ impl Intent<'_> {
     }
 
     fn note_rights(&self, notes: &mut Notes<'_>, seen: Option<EntryInfo>) {
-        let Rights { ids, mode } = self.rights;
+        let WantedPermissions { ids, mode } = self.rights;
         for (part, wanted) in [(Part::Mode, mode), (Part::Owner, ids.uid), (Part::Group, ids.gid)] {
             let Some(wanted) = wanted else { continue };
             let is_replaced = |it: &EntryInfo| {

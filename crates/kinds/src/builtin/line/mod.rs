@@ -18,13 +18,13 @@ pub(crate) use self::placing::has_earlier_text;
 use self::plan::{Search, Wanted};
 use crate::kind::fields::{Reader, flag, text, with_state_absent};
 use crate::kind::{
-    Aspect, Conduct, Consents, Context, FieldDef, FieldError, Harm, Hints, Kind, KindPaths,
-    Outcome, Pace, Power, Resource, Watch, str_field,
+    Aspect, Conduct, Context, Damage, FieldDef, FieldError, Hints, Kind, KindPaths,
+    NeededAllowances, Outcome, Pace, Power, Resource, Watch, str_field,
 };
 use crate::shared::edit;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
-use quorate_base::spec::rule::Consent;
+use quorate_base::spec::rule::Allowance;
 use quorate_machine::obstacle::OTHER_WRITER;
 use quorate_machine::path::clean;
 
@@ -63,7 +63,7 @@ const CONDUCT: Conduct = Conduct {
     // A `line` resource from another host is dangerous: it can edit any file, even `/etc/passwd`.
     power: Power::Powerful,
     retries: |_| Some(Pace::Quick),
-    harm: Harm::NONE,
+    harm: Damage::NONE,
     runs_in_container: true,
 };
 
@@ -95,9 +95,9 @@ fn inverse(fields: &Fields) -> Option<Fields> {
     Some(inverse)
 }
 
-fn consents(given: &Fields, _: &Fields) -> Consents {
+fn consents(given: &Fields, _: &Fields) -> NeededAllowances {
     let searches = ["regexp", "marker"].into_iter().filter(|name| given.contains_key(name));
-    searches.map(|name| (Consent::Remove, format!("`{name}` can remove other lines"))).collect()
+    searches.map(|name| (Allowance::Remove, format!("`{name}` can remove other lines"))).collect()
 }
 
 /// A `line` resource manages only its own lines, so several `line` resources can share a file.

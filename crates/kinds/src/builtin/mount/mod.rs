@@ -19,7 +19,7 @@ use fstab::Entry;
 
 use crate::kind::fields::{Reader, with_state_absent};
 use crate::kind::{
-    Aspect, Conduct, Context, FieldDef, FieldError, Harm, Hints, Kind, KindPaths, Notation,
+    Aspect, Conduct, Context, Damage, FieldDef, FieldError, Hints, Kind, KindPaths, Notation,
     Outcome, Pace, Power, Relations, Resource, Stake, Watch, file_edit,
 };
 use quorate_base::ident::ResourceId;
@@ -54,11 +54,11 @@ const FOREIGN_FIELDS: &[(&str, &str)] = &[("path", "put the mount point in `name
 const CONDUCT: Conduct = Conduct {
     power: Power::Powerful,
     retries: |_| Some(Pace::Quick),
-    harm: Harm {
+    harm: Damage {
         stake: Some(Stake::Service),
         removal: Some("unmounts {name}"),
         undo: Some("unmounts {name}, unless it was there before"),
-        ..Harm::NONE
+        ..Damage::NONE
     },
     runs_in_container: false,
 };

@@ -14,7 +14,7 @@ use async_trait::async_trait;
 
 use crate::kind::fields::Reader;
 use crate::kind::{
-    Conduct, Context, FieldDef, FieldError, Harm, Kind, Outcome, Power, Resource, Watch,
+    Conduct, Context, Damage, FieldDef, FieldError, Kind, Outcome, Power, Resource, Watch,
 };
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
@@ -55,7 +55,7 @@ const PRIORITIES: [(&str, Priority); 8] = [
 const INFO: Priority = Priority(6);
 
 const CONDUCT: Conduct =
-    Conduct { power: Power::Inert, retries: |_| None, harm: Harm::NONE, runs_in_container: true };
+    Conduct { power: Power::Inert, retries: |_| None, harm: Damage::NONE, runs_in_container: true };
 
 /// The kind `msg`.
 pub(super) static KIND: Kind = Kind::new("msg", CONDUCT, FIELDS, build);

@@ -12,7 +12,7 @@ use self::goal::{Goal, State};
 use self::local::{PackageFile, PackageFileError};
 use crate::kind::fields::{Reader, flag, mistake};
 use crate::kind::{
-    Conduct, Context, FieldDef, FieldError, Harm, Kind, Name, Notation, Outcome, Pace, Power,
+    Conduct, Context, Damage, FieldDef, FieldError, Kind, Name, Notation, Outcome, Pace, Power,
     REPEAT, Relations, Resource, Stake, Vertex, Watch, configuration_of, needs_root,
 };
 use quorate_base::ident::ResourceId;
@@ -86,7 +86,7 @@ const FOREIGN_FIELDS: &[(&str, &str)] = &[
 const CONDUCT: Conduct = Conduct {
     power: Power::Powerful,
     retries: |_| Some(Pace::Slow),
-    harm: Harm {
+    harm: Damage {
         stake: Some(Stake::Package),
         removing_states: &["absent", "uninstalled"],
         needs_state: false,

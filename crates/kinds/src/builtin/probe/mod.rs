@@ -28,7 +28,7 @@ use super::exec::command_warnings;
 use crate::kind::fields::Reader;
 use crate::kind::health::Monitor;
 use crate::kind::{
-    Conduct, Context, FieldDef, FieldError, Harm, Kind, Notation, Outcome, Power, Relations,
+    Conduct, Context, Damage, FieldDef, FieldError, Kind, Notation, Outcome, Power, Relations,
     Resource, Watch,
 };
 use crate::names::PROBE;
@@ -116,7 +116,7 @@ const CONDUCT: Conduct = Conduct {
     // Another host could make this one send requests to services that only it can reach.
     power: Power::Powerful,
     retries: |_| None,
-    harm: Harm::NONE,
+    harm: Damage::NONE,
     runs_in_container: true,
 };
 

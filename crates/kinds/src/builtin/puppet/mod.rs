@@ -20,7 +20,8 @@ use async_trait::async_trait;
 pub use self::applied::Applied;
 pub use self::worker::{Compiler, Exports, Recheck, Worker};
 use crate::kind::{
-    Conduct, Context, FieldDef, FieldError, Harm, Kind, Outcome, Power, Resource, Watch, str_field,
+    Conduct, Context, Damage, FieldDef, FieldError, Kind, Outcome, Power, Resource, Watch,
+    str_field,
 };
 use crate::names::PUPPET;
 use quorate_base::ident::{NAME_BYTES_MAX, ResourceId, shown_up_to};
@@ -40,7 +41,7 @@ const MESSAGE_MAX: usize = 1_500;
 const CONDUCT: Conduct = Conduct {
     power: Power::Powerful,
     retries: |_| None,
-    harm: Harm::NONE,
+    harm: Damage::NONE,
     runs_in_container: true,
 };
 

@@ -25,7 +25,7 @@ use super::pkg::sources::format::Format;
 use super::pkg::sources::trial::SourceFile;
 use crate::kind::fields::{Reader, with_state_absent};
 use crate::kind::{
-    Aspect, Conduct, Context, FieldDef, FieldError, Harm, Hints, Kind, Notation, Outcome, Pace,
+    Aspect, Conduct, Context, Damage, FieldDef, FieldError, Hints, Kind, Notation, Outcome, Pace,
     Power, Relations, Resource, Watch,
 };
 use crate::shared::edit;
@@ -70,7 +70,7 @@ static TURN: Mutex<()> = Mutex::new(());
 const CONDUCT: Conduct = Conduct {
     power: Power::Powerful,
     retries: |_| Some(Pace::Slow),
-    harm: Harm::NONE,
+    harm: Damage::NONE,
     runs_in_container: true,
 };
 

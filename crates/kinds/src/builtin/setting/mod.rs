@@ -20,7 +20,7 @@ use self::ini::{DIALECTS, Dialect, ParseCache, Surroundings, Symptoms};
 use crate::kind::fields::{Reader, text};
 use crate::kind::file_edit::{Edit, EditPlan};
 use crate::kind::{
-    Aspect, Conduct, Context, FieldDef, FieldError, Harm, Hints, Kind, KindPaths, Outcome, Pace,
+    Aspect, Conduct, Context, Damage, FieldDef, FieldError, Hints, Kind, KindPaths, Outcome, Pace,
     Power, Resource, Watch, str_field,
 };
 use crate::shared::edit;
@@ -78,7 +78,7 @@ const FIELDS: &[FieldDef] = &[
 const CONDUCT: Conduct = Conduct {
     power: Power::Powerful,
     retries: |_| Some(Pace::Quick),
-    harm: Harm::NONE,
+    harm: Damage::NONE,
     runs_in_container: true,
 };
 

@@ -27,7 +27,7 @@ pub(super) use self::plan::{Refresh, Startup, State, Wanted};
 use crate::kind::fields::{Reader, flag, text};
 use crate::kind::health::Monitor;
 use crate::kind::{
-    Aspect, Conduct, Context, FieldDef, FieldError, Harm, Kind, Name, Outcome, Pace, Power,
+    Aspect, Conduct, Context, Damage, FieldDef, FieldError, Kind, Name, Outcome, Pace, Power,
     Relations, Resource, Stake, Watch, configuration_of,
 };
 use quorate_base::ident::ResourceId;
@@ -77,7 +77,7 @@ const FOREIGN_FIELDS: &[(&str, &str)] = &[
 const CONDUCT: Conduct = Conduct {
     power: Power::Powerful,
     retries: |_| Some(Pace::Quick),
-    harm: Harm {
+    harm: Damage {
         stake: Some(Stake::Service),
         removing_states: &["stopped"],
         needs_state: true,

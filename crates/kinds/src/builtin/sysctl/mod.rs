@@ -19,7 +19,7 @@ use super::setting::{Setting, ini};
 use crate::kind::fields::{Reader, text, with_state_absent};
 use crate::kind::file_edit::Edit;
 use crate::kind::{
-    Aspect, Conduct, Context, FieldDef, FieldError, Harm, Hints, Kind, KindPaths, Outcome, Pace,
+    Aspect, Conduct, Context, Damage, FieldDef, FieldError, Hints, Kind, KindPaths, Outcome, Pace,
     Power, Resource, Watch, file_edit, needs_root, str_field,
 };
 use crate::shared::edit;
@@ -40,7 +40,7 @@ const FIELDS: &[FieldDef] = &[
 const CONDUCT: Conduct = Conduct {
     power: Power::Powerful,
     retries: |_| Some(Pace::Quick),
-    harm: Harm::NONE,
+    harm: Damage::NONE,
     runs_in_container: false,
 };
 

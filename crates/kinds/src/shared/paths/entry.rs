@@ -29,7 +29,7 @@ use quorate_machine::cancellation::fail_if_cancelled;
 use quorate_machine::directory::{self, OTHERS_WRITE, OpenDirectory, passage, reading, umask};
 use quorate_machine::free_space::DiskFull;
 use quorate_machine::own_moves::MoveAnnouncer;
-use quorate_machine::permissions::{Attributes, Ids, MODE_MASK, Rights, kept};
+use quorate_machine::permissions::{Attributes, Ids, MODE_MASK, WantedPermissions, kept};
 use quorate_machine::selinux;
 
 /// The number of bytes compared at a time.
@@ -273,7 +273,7 @@ impl<'a> DirEntry<'a> {
     pub(crate) fn replace(
         &self,
         filling: Filling<'_>,
-        rights: Rights,
+        rights: WantedPermissions,
         (new, survives): (bool, Survives),
         room: impl FnOnce(&Path) -> io::Result<()>,
         mover: &MoveAnnouncer,
@@ -300,7 +300,8 @@ impl<'a> DirEntry<'a> {
     ) -> io::Result<()> {
         let is_new = self.look()?.is_none_or(|seen| seen.sort != EntryKind::File);
         // Without its ACL, the mode would let the file's group in.
-        let closed = Rights { mode: Some(privacy::OWNER_ONLY), ..Rights::default() };
+        let closed =
+            WantedPermissions { mode: Some(privacy::OWNER_ONLY), ..WantedPermissions::default() };
         let (mut temporary, file) = self.draft(filling, kept(attributes, closed), is_new)?;
         // Version 0.10 has recorded none, so those of the present file are the best guess.
         if is_new || !extended.is_empty() {
@@ -319,7 +320,7 @@ impl<'a> DirEntry<'a> {
     pub(crate) fn draft(
         &self,
         filling: Filling<'_>,
-        rights: Rights,
+        rights: WantedPermissions,
         new: bool,
     ) -> io::Result<(Temporary<'a>, File)> {
         let first = first_mode(rights, new);
@@ -384,7 +385,7 @@ impl<'a> DirEntry<'a> {
 
     /// Creates an empty file. Fails if the entry exists.
     pub(crate) fn make_file(&self, ids: Ids, mode: Option<u32>) -> io::Result<()> {
-        let rights = Rights { ids, mode };
+        let rights = WantedPermissions { ids, mode };
         let first = first_mode(rights, true);
         let flags = OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_WRONLY | OFlag::O_CLOEXEC;
         let file = File::from(openat(self.dir, self.name, flags, first)?);
@@ -461,7 +462,7 @@ pub(crate) fn open_source(path: &Path) -> io::Result<(File, fs::Metadata)> {
 /// event. If this function returns true, the agent can ignore that event. If it returns false,
 /// another user may have written to the temporary file. The event must then trigger a new check of
 /// the file.
-pub(crate) fn is_ours_alone(rights: Rights) -> bool {
+pub(crate) fn is_ours_alone(rights: WantedPermissions) -> bool {
     let ours = |owner| owner == 0 || owner == Uid::effective().as_raw();
     rights.ids.uid.is_none_or(ours) && rights.mode.is_some_and(|mode| mode & OTHERS_WRITE == 0)
 }
@@ -556,7 +557,7 @@ fn ends(file: &mut File) -> io::Result<()> {
 /// - The file does not replace an existing file.
 /// - No particular owner or group is wanted.
 /// - The wanted mode has no bits beyond 0755.
-fn first_mode(rights: Rights, new: bool) -> Mode {
+fn first_mode(rights: WantedPermissions, new: bool) -> Mode {
     Mode::from_bits_truncate(match rights.mode {
         None => 0o666,
         Some(mode) if new && rights.ids == Ids::default() && mode & !OTHERS_READ == 0 => mode,
@@ -566,7 +567,11 @@ fn first_mode(rights: Rights, new: bool) -> Mode {
 
 /// Gives a newly created file its wanted owner and mode. The parameter `first` is the mode that was
 /// passed to `open`. `chown` comes before `chmod`, because `chown` clears the set-id bits.
-fn finish(file: &File, Rights { ids, mode }: Rights, first: Mode) -> io::Result<()> {
+fn finish(
+    file: &File,
+    WantedPermissions { ids, mode }: WantedPermissions,
+    first: Mode,
+) -> io::Result<()> {
     // If the resource sets neither owner nor group, only the mode matters. The file may already
     // have the wanted mode from `open`. Check the actual mode, because the umask or the directory's
     // default ACL may have removed bits.
@@ -647,7 +652,7 @@ mod tests {
             (None, Some(0o602), false),
             (None, None, false),
         ] {
-            let rights = Rights { ids: Ids { uid, gid: None }, mode };
+            let rights = WantedPermissions { ids: Ids { uid, gid: None }, mode };
             assert_eq!(is_ours_alone(rights), alone, "{rights:?}");
         }
     }
@@ -665,7 +670,7 @@ mod tests {
                 let place = DirEntry::within(std::os::fd::AsFd::as_fd(&top), Path::new("f"));
                 let cancel = CancellationToken::new();
                 let filling = Filling::File { file: &mut source, bytes: 2 * LONG, cancel: &cancel };
-                let rights = Rights { ids: Ids::default(), mode: Some(0o640) };
+                let rights = WantedPermissions { ids: Ids::default(), mode: Some(0o640) };
                 place.replace(
                     filling,
                     rights,

@@ -13,7 +13,7 @@ use crate::yaml::{expect, rules, scalar};
 use quorate_base::diag::{Diagnostic, Span, suggest};
 use quorate_base::ident::{ResourceId, listed};
 use quorate_base::spec::rule::{
-    Conflict, Consent, Expect, Gather, Gone, Own, Reference, Take, Wait, Where, duration, seconds,
+    Allowance, Conflict, Expect, Gather, Gone, Own, Reference, Take, Wait, Where, duration, seconds,
 };
 use quorate_base::spec::{Fields, Value};
 use quorate_kinds::builtin::puppet;
@@ -247,14 +247,14 @@ impl<'a> Reader<'a> {
     fn allow(&mut self, rule: &mut FullRule, value: &Node) {
         let lead = self.lead.clone();
         for text in expect::texts("`allow`", value, self.sink).unwrap_or_default() {
-            match Consent::ALL.into_iter().find(|one| one.as_str() == text) {
+            match Allowance::ALL.into_iter().find(|one| one.as_str() == text) {
                 Some(consent) => drop(rule.allow.insert(consent)),
                 None => {
                     let found = Diagnostic::error(
                         value.span,
                         format!("{lead}: `{text}` is not a valid value for `allow`"),
                     );
-                    let known = Consent::ALL.map(Consent::as_str);
+                    let known = Allowance::ALL.map(Allowance::as_str);
                     self.sink.add_with_hint(found, || suggest(&text, known, "known values"));
                 }
             }
@@ -612,7 +612,7 @@ impl<'a> Reader<'a> {
     fn check_power(&mut self, rule: &FullRule, kind: &Kind) {
         let does_each_list_choose = !rule.lists.is_empty()
             && rule.lists.iter().all(|list| select::chooses_hosts(&list.filter));
-        let text = if !rule.allow.contains(&Consent::Power) {
+        let text = if !rule.allow.contains(&Allowance::Power) {
             format!("kind {} needs `allow: [power]`", kind.name())
         } else if !select::chooses_hosts(&rule.filter) && !does_each_list_choose {
             "an export of this kind can take control of this host; name the trusted hosts in \
@@ -658,7 +658,7 @@ impl<'a> Reader<'a> {
     /// Checks that `gone: remove` is allowed in this rule, and that each of the rule's kinds
     /// supports it.
     fn removes(&mut self, rule: &FullRule, made: &[&Kind]) {
-        if !rule.allow.contains(&Consent::Remove) {
+        if !rule.allow.contains(&Allowance::Remove) {
             self.say(rule.span, "`gone: remove` needs `allow: [remove]`");
         }
         if rule.gather.is_some() {

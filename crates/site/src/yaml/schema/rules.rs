@@ -181,7 +181,7 @@ fn rule_key(key: &str) -> Value {
             "the directory that must contain the paths of all collected resources",
         ),
         "allow" => {
-            let words = quorate_base::spec::rule::Consent::ALL.map(|one| one.as_str());
+            let words = quorate_base::spec::rule::Allowance::ALL.map(|one| one.as_str());
             json!({"type": ["array", "string", "null"], "items": {"enum": words},
                 "pattern": format!("^({})$", words.join("|")),
                 "description": "risky effects that the rule allows: `power` (kinds such as `exec` \

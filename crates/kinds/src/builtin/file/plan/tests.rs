@@ -5,7 +5,7 @@ use State::{Absent, Exists, Undefined};
 
 use super::*;
 use quorate_base::spec::Value;
-use quorate_machine::permissions::{Attributes, Ids, Rights, kept};
+use quorate_machine::permissions::{Attributes, Ids, WantedPermissions, kept};
 
 const THERE: Attributes = Attributes { uid: 1, gid: 2, mode: 0o100_644 };
 const FILE: Observed = File { attributes: THERE, same: true };
@@ -17,7 +17,7 @@ const NO_IDS: Ids = Ids { uid: None, gid: None };
 
 /// Plans the changes, using the mode that `wanted` declares.
 fn plan(observed: &Observed, wanted: &Wanted, ids: Ids) -> Result<Vec<Action>, Problem> {
-    super::plan(observed, wanted, Rights { ids, mode: wanted.mode })
+    super::plan(observed, wanted, WantedPermissions { ids, mode: wanted.mode })
 }
 
 fn wanted(directory: bool, state: State, content: Option<&str>, mode: Option<u32>) -> Wanted {
@@ -43,17 +43,18 @@ fn wanted(directory: bool, state: State, content: Option<&str>, mode: Option<u32
 
 #[test]
 fn missing_file_is_made_only_on_request() {
-    let new = Action::Write { rights: Rights { ids: NO_IDS, mode: Some(0o600) }, new: true };
+    let new =
+        Action::Write { rights: WantedPermissions { ids: NO_IDS, mode: Some(0o600) }, new: true };
     let cases = [
         (
             wanted(false, Exists, None, None),
-            Ok(Action::MakeFile(Rights { ids: NO_IDS, mode: None })),
+            Ok(Action::MakeFile(WantedPermissions { ids: NO_IDS, mode: None })),
         ),
         (wanted(false, Exists, Some("x"), Some(0o600)), Ok(new)),
         (wanted(false, Undefined, Some("x"), Some(0o600)), Ok(new)),
         (
             wanted(true, Exists, None, Some(0o755)),
-            Ok(Action::MakeDirectory(Rights { ids: NO_IDS, mode: Some(0o755) })),
+            Ok(Action::MakeDirectory(WantedPermissions { ids: NO_IDS, mode: Some(0o755) })),
         ),
         (wanted(false, Undefined, None, Some(0o600)), Err(Problem::NothingCreates)),
         (wanted(true, Undefined, None, None), Err(Problem::NothingCreates)),
@@ -111,14 +112,17 @@ fn new_content_keeps_undeclared_owner_and_mode() {
     let ids = Ids { uid: Some(1), gid: Some(7) };
     assert_eq!(
         plan(&OTHER, &keep, Ids { uid: None, gid: Some(7) }),
-        Ok(vec![Action::Write { rights: Rights { ids, mode: Some(0o100_644) }, new: false }])
+        Ok(vec![Action::Write {
+            rights: WantedPermissions { ids, mode: Some(0o100_644) },
+            new: false
+        }])
     );
 }
 
 #[test]
 fn file_with_content_replaces_a_link() {
     let file = wanted(false, Exists, Some("x"), None);
-    let write = Action::Write { rights: Rights { ids: NO_IDS, mode: None }, new: false };
+    let write = Action::Write { rights: WantedPermissions { ids: NO_IDS, mode: None }, new: false };
     assert_eq!(plan(&LINK, &file, NO_IDS), Ok(vec![write]));
 }
 
@@ -162,7 +166,7 @@ fn steps_are_described_in_words() {
 #[test]
 fn force_replaces_another_type_only_if_something_is_made() {
     let forced = |wanted: Wanted| Wanted { force: true, ..wanted };
-    let rights = Rights::default();
+    let rights = WantedPermissions::default();
     let file = forced(wanted(false, Exists, Some("x"), None));
     let all = Wanted { recurse: true, ..file.clone() };
     let bare = forced(wanted(false, Exists, None, None));
@@ -212,7 +216,7 @@ fn link_is_created_or_replaced_only_if_it_differs() {
 #[test]
 fn missing_parents_are_created_only_for_new_entries() {
     let file = wanted(false, Exists, None, None);
-    let make = Action::MakeFile(Rights::default());
+    let make = Action::MakeFile(WantedPermissions::default());
     assert_eq!(plan(&Orphan, &file, NO_IDS), Ok(vec![Action::MakeParents, make]));
     assert_eq!(plan(&Orphan, &wanted(true, Absent, None, None), NO_IDS), Ok(vec![]));
     let nothing = wanted(false, Undefined, None, None);
@@ -221,7 +225,7 @@ fn missing_parents_are_created_only_for_new_entries() {
 
 #[test]
 fn old_entry_is_removed_only_when_its_replacement_is_ready() {
-    let write = Action::Write { rights: Rights::default(), new: true };
+    let write = Action::Write { rights: WantedPermissions::default(), new: true };
     let steps = [Action::RemoveTree, write];
     let turns = |actions: &[Action]| {
         in_turn(actions).map(|(room, action)| (room.copied(), *action)).collect::<Vec<_>>()
@@ -236,7 +240,8 @@ fn old_entry_is_removed_only_when_its_replacement_is_ready() {
 #[test]
 fn new_owner_gets_no_setuid_bit_with_the_new_content() {
     let there = Attributes { uid: 1, gid: 1, mode: 0o4755 };
-    let mode = |uid, mode| kept(there, Rights { ids: Ids { uid, gid: None }, mode }).mode;
+    let mode =
+        |uid, mode| kept(there, WantedPermissions { ids: Ids { uid, gid: None }, mode }).mode;
     assert_eq!(mode(Some(2), None), Some(0o755));
     assert_eq!([mode(Some(1), None), mode(Some(2), Some(0o4755))], [Some(0o4755); 2]);
 }

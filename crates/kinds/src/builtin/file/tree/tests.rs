@@ -166,7 +166,7 @@ fn permissions_are_copied_to_files_without_special_bits() {
         ("f", Want { form: Form::File, mode: 0o106_755, bytes: 0 }),
         ("g", Want { form: Form::File, mode: 0o106_755, bytes: 0 }),
     ]);
-    let rights = Rights { ids: Ids::default(), mode: Some(0o755) };
+    let rights = WantedPermissions { ids: Ids::default(), mode: Some(0o755) };
     let steps = vec![
         Step::SetMode("d".into(), 0o2755),
         Step::SetMode("f".into(), 0o755),

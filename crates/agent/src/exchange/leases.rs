@@ -1,0 +1,145 @@
+//! Manages the leases of exports that have a TTL. The store keeps such an export for a set time
+//! after the exporting agent has stopped. Exports with the same TTL share one lease.
+//!
+//! A lifetime below 10 seconds costs three requests per lifetime from the exporting host, and two
+//! per second from each collecting host. etcd extends each lifetime to at least 1.5 times its
+//! election timeout.
+//!
+//! A lease outlasts its last export for a while. Otherwise, a failed health check would cause a
+//! second write just when the other hosts update their lists, and the recovery two more.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::publisher::with_timeout;
+use quorate_base::ident::HostName;
+use quorate_base::store::{Compare, LeaseId, Op, Store, StoreError, Txn};
+use quorate_exchange::exports::records::keys;
+
+/// The longest time between two refreshes of a lease. etcd counts a lease's TTL from the last
+/// refresh. When a host stops, its last refresh may be up to a minute old. So an export with a TTL
+/// of 60 minutes may expire 59 minutes after its host stops.
+const REFRESH_MAX: Duration = Duration::from_secs(60);
+/// How long a lease without exports is kept. Most services restart within this time.
+const UNUSED_MAX: Duration = Duration::from_secs(60);
+
+/// The leases that this host refreshes.
+#[derive(Default)]
+pub(super) struct Leases {
+    /// For each TTL, the lease and the time of its next refresh.
+    kept: BTreeMap<u64, (LeaseId, Instant)>,
+    /// Since when each kept TTL has had no export.
+    unused_since: BTreeMap<u64, Instant>,
+    /// The revision at which the last key was written.
+    pub(super) written: i64,
+}
+
+impl Leases {
+    /// Creates the leases of this host's exports. All exports with the same TTL share one lease.
+    /// The parameter `wanted` lists the required TTLs in seconds.
+    ///
+    /// Each lease is recorded under a key in the store, so that a restarted agent can find its
+    /// leases. The parameter `there` holds these recorded leases, indexed by TTL. For each TTL:
+    /// - If the TTL is required and has a recorded lease, the method reuses that lease.
+    /// - If the TTL is required but has no recorded lease, the method creates a lease and a key.
+    /// - If the TTL is no longer required, the method deletes its key after [`UNUSED_MAX`].
+    ///
+    /// `may_have_leftovers` says that the store may still have exports that should be withdrawn.
+    /// Their keys are deleted at once, because that ends a short lifetime too.
+    pub(super) async fn keep(
+        &mut self,
+        store: &Arc<dyn Store>,
+        host: &HostName,
+        there: &BTreeMap<u64, Option<LeaseId>>,
+        wanted: &BTreeSet<u64>,
+        may_have_leftovers: bool,
+        guard: &Compare,
+    ) -> Result<(), StoreError> {
+        for seconds in wanted {
+            if let Some(lease) = there.get(seconds).copied().flatten() {
+                if self.kept.get(seconds).is_none_or(|(ours, _)| *ours != lease) {
+                    self.kept.insert(*seconds, (lease, Instant::now()));
+                }
+                continue;
+            }
+            let lease = with_timeout(store.grant(Duration::from_secs(*seconds))).await?;
+            let key = keys::lifetime(host, *seconds);
+            let put = Op::Put { key, value: b"{\"v\":1}".to_vec(), lease: Some(lease) };
+            let txn = Txn { when: vec![guard.clone()], then: vec![put] };
+            let committed = with_timeout(store.txn(txn)).await?;
+            if committed.applied {
+                self.kept.insert(*seconds, (lease, next_refresh(*seconds)));
+                self.written = committed.revision;
+            }
+        }
+
+        self.forget_unused(wanted, if may_have_leftovers { Duration::ZERO } else { UNUSED_MAX });
+        let gone = there.keys().filter(|it| !wanted.contains(it) && !self.kept.contains_key(it));
+        let ops: Vec<Op> =
+            gone.map(|seconds| Op::Delete { key: keys::lifetime(host, *seconds) }).collect();
+        if !ops.is_empty() {
+            with_timeout(store.txn(Txn { when: vec![guard.clone()], then: ops })).await?;
+        }
+        Ok(())
+    }
+
+    /// Stops refreshing the leases that have not been wanted for `limit`.
+    fn forget_unused(&mut self, wanted: &BTreeSet<u64>, limit: Duration) {
+        let before = std::mem::take(&mut self.unused_since);
+        let unused = Vec::from_iter(self.kept.keys().copied().filter(|it| !wanted.contains(it)));
+        for seconds in unused {
+            let since = before.get(&seconds).copied().unwrap_or_else(Instant::now);
+            if since.elapsed() < limit {
+                self.unused_since.insert(seconds, since);
+            } else {
+                self.kept.remove(&seconds);
+            }
+        }
+    }
+
+    /// Refreshes the leases that are due, and returns the time of the next refresh. A lease that
+    /// has ended is forgotten, and the end of its key makes [`Leases::keep`] replace it.
+    pub(super) async fn refresh(
+        &mut self,
+        store: &dyn Store,
+        host: &HostName,
+    ) -> Result<Option<Instant>, StoreError> {
+        for (seconds, (lease, due)) in self.kept.clone() {
+            if due > Instant::now() {
+                continue;
+            }
+            match renew(store, host, lease).await {
+                Ok(()) => self.kept.insert(seconds, (lease, next_refresh(seconds))),
+                Err(StoreError::LeaseGone) => self.kept.remove(&seconds),
+                Err(error) => return Err(error),
+            };
+        }
+        let next = self.kept.values().map(|(_, due)| *due).min();
+        Ok(next.filter(|_| store.leases_expire()))
+    }
+
+    /// Returns all leases, so that the caller can revoke them.
+    pub(super) fn leases(&self) -> impl Iterator<Item = LeaseId> + '_ {
+        self.kept.values().map(|(lease, _)| *lease)
+    }
+}
+
+fn next_refresh(seconds: u64) -> Instant {
+    Instant::now() + (Duration::from_secs(seconds) / 3).min(REFRESH_MAX)
+}
+
+/// Refreshes a lease that exports depend on, and makes sure that a working member has done so.
+///
+/// A leader whose disk hangs goes on confirming refreshes, while the new leader lets the lease
+/// expire (etcd-io/etcd#15247). It cannot answer a read, and that makes the host switch members.
+pub(super) async fn renew(
+    store: &dyn Store,
+    host: &HostName,
+    lease: LeaseId,
+) -> Result<(), StoreError> {
+    with_timeout(store.keys(&keys::presence(host))).await?;
+    with_timeout(store.refresh(lease)).await
+}

@@ -1,5 +1,0 @@
-//! The cluster-wide settings that operators control: labels of hosts, and the export policy.
-
-pub mod hosts;
-pub mod policy;
-pub mod rights;
