@@ -271,10 +271,6 @@ pub struct Question {
     pub seconds: u64,
     /// A [`Query`]. It stays JSON here, so that an agent can say that it does not know the query.
     pub query: Value,
-    /// The asker reads the reports of all hosts itself, so a status need not repeat them. Only an
-    /// agent of generation 1 looks at this.
-    #[serde(default)]
-    pub reads_reports: bool,
     /// The signature of a deployer under `key`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signature: Option<String>,

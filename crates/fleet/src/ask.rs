@@ -155,7 +155,6 @@ impl<'a> Asking<'a> {
             key: key.public().to_string(),
             seconds: self.limit.as_secs().max(1),
             query: json!(query),
-            reads_reports: true,
             signature: self.signer.and_then(|signer| sign(signer, &key.public().to_string())),
         };
         let value = json!(question).to_string().into_bytes();
