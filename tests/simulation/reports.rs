@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use quorate_exchange::exports::acks::{Ack, Requests};
-use quorate_exchange::exports::convergence::ConvergenceRecord;
+use quorate_exchange::exports::acks::Requests;
+use quorate_exchange::exports::convergence::{Ack, ConvergenceRecord};
 use quorate_protocol::status::{DeployStatus, RejectedDeploy};
 use tokio::sync::watch;
 

@@ -56,7 +56,7 @@ pub(super) struct SimulatedLedger {
     pub(super) basis: Option<Basis>,
     /// What the promise knows about each entry. The `Undoer` does not see this.
     pub(super) provenance: BTreeMap<u64, Provenance>,
-    generation: u64,
+    change_count: u64,
     /// What a stopping agent has noted, until the next write.
     settlement: Option<Settlement>,
 }
@@ -67,7 +67,7 @@ impl SimulatedLedger {
         View {
             entries: &self.entries,
             basis: self.basis.as_ref(),
-            generation: self.generation,
+            change_count: self.change_count,
             returns: &NO_RETURNS,
             for_steps: handle,
         }
@@ -346,7 +346,7 @@ impl Host {
         if has_new_basis || !changed.is_empty() || !ended.is_empty() {
             self.ledger.settlement = None;
         }
-        self.ledger.generation += (changed.len() + ended.len()) as u64;
+        self.ledger.change_count += (changed.len() + ended.len()) as u64;
         for entry in changed {
             self.trace(format_args!(
                 "  {} {} {:?}, once {}, of {:?}: {:?}",
@@ -490,7 +490,7 @@ impl Host {
             let others = self.ledger.entries.values().filter(|it| it.claim.object == claim.object);
             let before = kinds::before(object, &part, now, others);
             let mut entry = old.clone().unwrap_or_else(|| Entry {
-                n: self.ledger.generation,
+                n: self.ledger.change_count,
                 deploy: self.history.running.clone(),
                 ..Entry::new(kind, claim, before, owner.into())
             });

@@ -265,7 +265,7 @@ impl Host<'_> {
         let view = View {
             entries: &self.entries,
             basis: self.basis.as_ref(),
-            generation: 0,
+            change_count: 0,
             returns: &BTreeMap::new(),
             for_steps: &Arc::new(Ledger::empty("/nonexistent".as_ref())),
         };

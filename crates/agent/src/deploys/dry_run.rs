@@ -395,7 +395,7 @@ async fn run_one(
     runs: &mut Runs,
     sent: &mut BTreeMap<ResourceId, Fields>,
 ) -> (Result<Outcome, String>, Vec<String>) {
-    let id = VertexId { resource: vertex.id.clone(), generation: 0 };
+    let id = VertexId { resource: vertex.id.clone(), graph_number: 0 };
     let values = vertex.receives.iter().filter_map(|(field, receive)| {
         Some((field.clone(), sent.get(&receive.from)?.get(&receive.key)?.clone()))
     });

@@ -12,9 +12,9 @@ use std::sync::Arc;
 use super::Agent;
 use crate::desired::ExchangeWait;
 use quorate_base::ident::{ResourceId, shown};
-use quorate_exchange::exports::acks::{Ack, Request, reached};
+use quorate_exchange::exports::acks::{Request, reached};
 use quorate_exchange::exports::collector::CollectorStep;
-use quorate_exchange::exports::convergence::{ConvergenceRecord, FAILED_MAX};
+use quorate_exchange::exports::convergence::{Ack, ConvergenceRecord, FAILED_MAX};
 use quorate_protocol::status::State;
 
 /// Stands among the names of failed resources if the exports give no valid graph.
@@ -32,9 +32,9 @@ pub(super) struct Acks {
 struct Progress {
     ack: Option<Ack>,
     is_in_graph: bool,
-    /// [`Request::resources`] in the graph with this generation.
+    /// [`Request::resources`] in the graph with this graph number.
     resources: BTreeSet<ResourceId>,
-    generation: Option<u64>,
+    graph_number: Option<u64>,
     /// The rules that count. `None` stands for all rules with the request's topics.
     rules: Option<BTreeSet<Arc<str>>>,
 }
@@ -85,11 +85,11 @@ impl Agent {
         }
 
         let running = &self.executor.running;
-        if progress.generation != Some(running.generation) || progress.rules != rules {
+        if progress.graph_number != Some(running.graph_number) || progress.rules != rules {
             let all = &self.desired.program().collect;
             progress.resources =
                 request.resources(all, rules.as_ref(), planner.collected(), &running.graph);
-            progress.generation = Some(running.generation);
+            progress.graph_number = Some(running.graph_number);
             progress.rules = rules;
         }
         let is_active = !self.pause.forbids_changes() && self.shutdown.is_running();

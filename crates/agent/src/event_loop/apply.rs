@@ -134,7 +134,7 @@ impl Agent {
         self.report_completeness().await;
         self.executor.surroundings.is_graph_whole = self.desired.is_whole();
         self.executor.engine.place_rules(run.rules);
-        if self.executor.running.generation > 0 && Arc::ptr_eq(&run.graph, self.base_graph()) {
+        if self.executor.running.graph_number > 0 && Arc::ptr_eq(&run.graph, self.base_graph()) {
             if run.only_collected.is_none() {
                 self.declare_services(&self.executor.running.graph.clone());
             }
@@ -164,7 +164,7 @@ impl Agent {
 
     async fn reviewed(&mut self, has_become_whole: bool) {
         self.executor.surroundings.is_graph_whole = self.desired.is_whole();
-        let runs_newest = self.executor.running.generation > 0 && self.desired.error().is_none();
+        let runs_newest = self.executor.running.graph_number > 0 && self.desired.error().is_none();
         if self.desired.is_whole() && runs_newest && self.shutdown.is_running() {
             self.executor.engine.drop_inherited_refreshes();
             self.executor.prune_refreshes();

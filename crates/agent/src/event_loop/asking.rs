@@ -63,7 +63,7 @@ impl Agent {
     /// Tells the command of a dry run what the real run would undo, or ask about.
     pub(super) async fn preview_undos(&mut self) {
         let Some(asker) = self.settings.asker.clone() else { return };
-        let moment = Some((self.executor.running.generation, self.undo_conditions()));
+        let moment = Some((self.executor.running.graph_number, self.undo_conditions()));
         if self.undos.previewed != moment {
             asker.show(self.forecast_changes().await);
             self.undos.previewed = moment;

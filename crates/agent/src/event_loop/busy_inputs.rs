@@ -80,9 +80,9 @@ impl Agent {
             return;
         }
 
-        let generation = self.executor.running.generation;
+        let graph_number = self.executor.running.graph_number;
         for input in self.inputs.waiting.take().into_iter().flat_map(|(_, inputs)| inputs) {
-            if generation > 0 && self.desired.pending().is_none() {
+            if graph_number > 0 && self.desired.pending().is_none() {
                 let cause = if input == Input::Answers { Cause::Fact } else { Cause::Export };
                 self.executor.causes.input = cause;
             }
@@ -90,11 +90,11 @@ impl Agent {
                 Input::Answers => self.answers_changed().await,
                 Input::Exports => self.exports_changed().await,
             }
-            if self.executor.running.generation != generation {
+            if self.executor.running.graph_number != graph_number {
                 self.inputs.affected.extend(self.executor.engine.affected_by_graph().cloned());
             }
         }
-        if self.executor.running.generation != generation {
+        if self.executor.running.graph_number != graph_number {
             self.inputs.series.count(self.executor.now());
             self.inputs.follow_work(&self.executor.engine);
         }

@@ -93,12 +93,12 @@ impl Agent {
         let turns = self.executor.services.report(&self.executor.engine, &self.surroundings());
         self.note_turn_wait(turns.as_ref());
         self.update_reasons();
-        let (generation, digest) =
-            (self.executor.running.generation, &self.desired.report().digest);
+        let (graph_number, digest) =
+            (self.executor.running.graph_number, &self.desired.report().digest);
         let mut record = if digest.is_empty() && !self.exchange.distrusts_store() {
-            ConvergenceRecord::without_digest(generation, self.has_settled())
+            ConvergenceRecord::without_digest(graph_number, self.has_settled())
         } else {
-            ConvergenceRecord::new(generation, digest, self.has_settled())
+            ConvergenceRecord::new(graph_number, digest, self.has_settled())
         };
         let answers = if self.settings.answers() { Willingness::Yes } else { Willingness::No };
         record.answers = answers.into();
@@ -153,9 +153,9 @@ impl Agent {
         record.drained = self.executor.services.gate().is_drained();
 
         let running = &self.executor.running;
-        self.convergence.files.take_if(|(generation, _)| *generation != running.generation);
+        self.convergence.files.take_if(|(graph_number, _)| *graph_number != running.graph_number);
         let (_, files) = self.convergence.files.get_or_insert_with(|| {
-            (running.generation, collected_files::reports(self.desired.program(), &running.graph))
+            (running.graph_number, collected_files::reports(self.desired.program(), &running.graph))
         });
         record.files.clone_from(files);
 

@@ -67,7 +67,7 @@ impl Agent {
         let services = &self.executor.services;
         let is_back = || self.has_settled() && services.held.changes().is_empty();
         let around = self.surroundings();
-        if self.executor.running.generation > 0 && (!around.is_cut_off() || is_back()) {
+        if self.executor.running.graph_number > 0 && (!around.is_cut_off() || is_back()) {
             self.locks.deploy = around.deploy().unwrap_or(0);
         }
     }
@@ -76,7 +76,7 @@ impl Agent {
     pub(super) async fn save_locks(&mut self) {
         let Some(locker) = self.executor.services.locker() else { return };
         let is_over = !self.executor.services.has_locks()
-            && self.executor.running.generation > 0
+            && self.executor.running.graph_number > 0
             && locker.is_idle();
         let wanted = (!is_over).then_some(Saved { v: 1, deploy: self.locks.deploy });
         if wanted == self.locks.saved {

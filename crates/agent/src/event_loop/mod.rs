@@ -237,7 +237,9 @@ impl Agent {
             LoopEvent::Deploy(DeployEvent::Prepared(new)) if new.is_resumed => Some(Cause::Start),
             LoopEvent::Deploy(DeployEvent::Prepared(_)) => Some(Cause::Deploy),
             // A site that has to wait for the labels keeps its cause.
-            _ if self.executor.running.generation == 0 || self.desired.pending().is_some() => None,
+            _ if self.executor.running.graph_number == 0 || self.desired.pending().is_some() => {
+                None
+            }
             LoopEvent::Locks(_)
             | LoopEvent::Switchover(_)
             | LoopEvent::MissedStart

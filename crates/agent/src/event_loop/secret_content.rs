@@ -85,9 +85,9 @@ impl Agent {
     fn may_hold_secret(&mut self, id: &ResourceId) -> bool {
         let running = &self.executor.running;
         let Some(vertex) = running.graph.vertices.get(id) else { return true };
-        let (generation, sealing) = &mut self.executor.copies.sealing;
+        let (graph_number, sealing) = &mut self.executor.copies.sealing;
         if matches!(vertex.origin, Origin::Collected { .. })
-            && std::mem::replace(generation, running.generation) != running.generation
+            && std::mem::replace(graph_number, running.graph_number) != running.graph_number
         {
             *sealing = sealing_hosts(&self.exchange.tasks.exports.borrow().exports);
         }

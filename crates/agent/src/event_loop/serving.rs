@@ -44,7 +44,7 @@ impl Agent {
 
     pub(super) fn update_shutdown_hook(&mut self) {
         let running = &self.executor.running;
-        if !self.shutdown_hook.is_outdated(running.generation) || self.settings.noop {
+        if !self.shutdown_hook.is_outdated(running.graph_number) || self.settings.noop {
             return;
         }
         let terms = self.executor.services.gate().backends().values().map(|backend| &backend.terms);

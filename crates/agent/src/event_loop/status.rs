@@ -163,7 +163,7 @@ impl Agent {
                     }
                     Input::Empty => None,
                 },
-                generation: self.executor.running.generation,
+                generation: self.executor.running.graph_number,
                 error: self.desired.error().cloned(),
                 stale: self.desired.source().stale().cloned().collect(),
             },
@@ -321,7 +321,7 @@ impl Agent {
         let mut now = Reading {
             is_well: !verdict.fails(Purpose::Status),
             waits: verdict.waits.iter().map(|reason| word(&reason.cause)).collect(),
-            generation: self.executor.running.generation,
+            generation: self.executor.running.graph_number,
             graph_since: self.executor.running.since,
             refused: self.desired.error().is_some(),
             converged: self.has_settled(),

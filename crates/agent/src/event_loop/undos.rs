@@ -223,10 +223,10 @@ impl Agent {
 
     /// A resource that the newest graph has brought knows its undos already, and is left alone.
     async fn run_again(&mut self, ids: &BTreeSet<ResourceId>) {
-        let newest = self.executor.running.generation;
+        let newest = self.executor.running.graph_number;
         let mut events = Vec::new();
         for view in self.executor.engine.vertices().filter(|it| ids.contains(&it.id.resource)) {
-            let runs_from_before = view.state == State::Running && view.id.generation < newest;
+            let runs_from_before = view.state == State::Running && view.id.graph_number < newest;
             if runs_from_before || view.error.is_some() || view.outcome.is_some() {
                 events.push(scheduler::Event::Touched(view.id.clone()));
             }
@@ -259,7 +259,7 @@ impl Agent {
     /// the same resources as the last one.
     pub(super) async fn run_with_undos(&mut self, graph: Arc<Graph>, has_same_ids: bool) {
         let owners = self.take_owners(graph.clone());
-        if self.executor.running.generation == 0 && !self.ask_before_changes().await {
+        if self.executor.running.graph_number == 0 && !self.ask_before_changes().await {
             let end = self.shutdown.end(EXIT_FAILED);
             return self.feed_all(end).await;
         }
@@ -279,7 +279,7 @@ impl Agent {
 
     /// Reports what has happened besides a new graph: other conditions, and an idle engine.
     pub(super) async fn review_undos(&mut self) {
-        if self.executor.running.generation == 0 {
+        if self.executor.running.graph_number == 0 {
             return;
         }
         if self.settings.noop {
@@ -324,7 +324,7 @@ impl Agent {
             self.executor.safeguards.may_adopt = false;
         }
 
-        let moment = (self.executor.counters.runs(), self.executor.running.generation);
+        let moment = (self.executor.counters.runs(), self.executor.running.graph_number);
         if std::mem::replace(&mut self.undos.settled_at, moment) != moment {
             self.feed_undoer(Event::Idle(self.run_results())).await;
         }

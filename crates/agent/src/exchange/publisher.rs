@@ -663,7 +663,7 @@ impl Publisher {
                 stored = own.own.records.get(&export.address(&self.host));
             }
             let life = stored.map_or(export.life, |record| record.life);
-            for life in [life, life.for_older_agents()] {
+            for life in [life, life.in_checksum()] {
                 if let Life::For(seconds) = life {
                     durations.insert(seconds);
                 }

@@ -33,9 +33,9 @@ impl Default for Causes {
 
 impl Causes {
     /// Notes that the current input has led to the graph with this number.
-    pub(super) fn graph(&mut self, generation: u64) {
+    pub(super) fn graph(&mut self, graph_number: u64) {
         if self.graphs.back().is_none_or(|(_, last)| *last != self.input) {
-            self.graphs.push_back((generation, self.input));
+            self.graphs.push_back((graph_number, self.input));
         }
         self.graphs.drain(..self.graphs.len().saturating_sub(GRAPHS_KEPT));
     }
@@ -49,8 +49,8 @@ impl Causes {
         self.pending.remove(id)
     }
 
-    fn of_graph(&self, generation: u64) -> Cause {
-        let found = self.graphs.iter().rfind(|(first, _)| *first <= generation);
+    fn of_graph(&self, graph_number: u64) -> Cause {
+        let found = self.graphs.iter().rfind(|(first, _)| *first <= graph_number);
         found.or(self.graphs.front()).map_or(Cause::Start, |(_, cause)| *cause)
     }
 }
@@ -69,7 +69,7 @@ impl Executor {
     /// Keeps the cause of a first run whose change must wait, for the run that makes it.
     pub(super) fn keep_cause(&mut self, vertex: &VertexId) {
         if matches!(self.engine.past(vertex), Past::Unknown | Past::Replaced) {
-            self.causes.expect(&vertex.resource, self.causes.of_graph(vertex.generation));
+            self.causes.expect(&vertex.resource, self.causes.of_graph(vertex.graph_number));
         }
     }
 
@@ -80,7 +80,7 @@ impl Executor {
             !run.replaced.is_empty() && run.replaced.iter().all(|it| it.is_outdated);
         let cause = match past {
             Past::Unknown | Past::Replaced if !run.refreshed => {
-                self.causes.of_graph(run.vertex.generation)
+                self.causes.of_graph(run.vertex.graph_number)
             }
             _ if run.refreshed => Cause::Refresh,
             _ => run.expected.unwrap_or(if follows_source { Cause::Edit } else { Cause::Drift }),

@@ -94,7 +94,7 @@ mod tests {
 
     #[test]
     fn only_a_later_change_triggers_a_failed_resource() {
-        let vertex = VertexId { resource: ResourceId::new("pkg", "a"), generation: 1 };
+        let vertex = VertexId { resource: ResourceId::new("pkg", "a"), graph_number: 1 };
         let state = Arc::new(Observed::default());
         let resource: Arc<dyn Resource> = state.clone();
         let mut changes = FailedChanges::default();

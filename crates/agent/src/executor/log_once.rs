@@ -8,7 +8,7 @@ use quorate_engine::scheduler::VertexId;
 use quorate_kinds::kind::Outcome;
 
 /// The last result of each resource. A result is kept only if the run failed or skipped a needed
-/// change (as with `--noop`). The `u64` is the resource's generation, a number that changes when
+/// change (as with `--noop`). The `u64` is the resource's graph number, a number that changes when
 /// the resource is edited.
 #[derive(Debug, Default)]
 pub(crate) struct LoggedResults(BTreeMap<ResourceId, (u64, Result<Outcome, String>)>);
@@ -35,14 +35,14 @@ impl LoggedResults {
     ) -> ResultChange {
         let before = match result {
             Ok(Outcome::Unchanged | Outcome::Changed(_)) => self.0.remove(&vertex.resource),
-            wrong => self.0.insert(vertex.resource.clone(), (vertex.generation, wrong.clone())),
+            wrong => self.0.insert(vertex.resource.clone(), (vertex.graph_number, wrong.clone())),
         };
-        let Some((generation, before)) = before else {
+        let Some((graph_number, before)) = before else {
             return ResultChange { new: true, works_again: false };
         };
         // If the previous run had the same error, do not log the error again. The same goes for a
         // "would change" message, unless the resource has since been edited or refreshed.
-        let same = result.is_err() || (generation == vertex.generation && !refreshed);
+        let same = result.is_err() || (graph_number == vertex.graph_number && !refreshed);
         ResultChange {
             new: !(same && before == *result),
             works_again: before.is_err() && result.is_ok(),
@@ -61,11 +61,11 @@ mod tests {
 
     fn run(
         logged: &mut LoggedResults,
-        generation: u64,
+        graph_number: u64,
         refreshed: bool,
         result: &str,
     ) -> (bool, bool) {
-        let vertex = VertexId { resource: ResourceId::new("file", "f"), generation };
+        let vertex = VertexId { resource: ResourceId::new("file", "f"), graph_number };
         let result = match result.split_once(' ') {
             None => Ok(Outcome::Unchanged),
             Some(("did", what)) => Ok(Outcome::Changed(what.to_owned())),
@@ -79,7 +79,7 @@ mod tests {
     #[test]
     fn same_result_is_logged_once() {
         let mut logged = LoggedResults::default();
-        for (generation, refreshed, result, wanted) in [
+        for (graph_number, refreshed, result, wanted) in [
             (1, false, "would be created", (true, false)),
             (1, false, "would be created", (false, false)),
             (1, false, "would get content", (true, false)),
@@ -96,8 +96,8 @@ mod tests {
             (3, false, "did it", (true, true)),
             (3, false, "did it", (true, false)),
         ] {
-            let change = run(&mut logged, generation, refreshed, result);
-            assert_eq!(change, wanted, "{generation} {refreshed} {result}");
+            let change = run(&mut logged, graph_number, refreshed, result);
+            assert_eq!(change, wanted, "{graph_number} {refreshed} {result}");
         }
     }
 }

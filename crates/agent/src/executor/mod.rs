@@ -114,7 +114,7 @@ pub(super) struct Executor {
 pub(super) struct RunningGraph {
     pub(super) graph: Arc<Graph>,
     /// How many graphs have run so far.
-    pub(super) generation: u64,
+    pub(super) graph_number: u64,
     /// The time when the graph was applied, in Unix time.
     pub(super) since: Duration,
     paths: PathsInGraph,
@@ -453,8 +453,8 @@ impl Executor {
         self.trial_runs.take_graph(&graph);
         self.monitor_recorded_probes();
         self.services.held.take_graph(&graph);
-        self.running.generation += 1;
-        self.causes.graph(self.running.generation);
+        self.running.graph_number += 1;
+        self.causes.graph(self.running.graph_number);
         self.running.since = since_1970();
         self.feed(Event::Graph(graph)).await;
     }

@@ -232,7 +232,7 @@ mod tests {
             origin: Origin::Local,
             resource,
         };
-        (VertexId { resource: id, generation: 1 }, vertex)
+        (VertexId { resource: id, graph_number: 1 }, vertex)
     }
 
     fn interval(seconds: i64) -> Fields {

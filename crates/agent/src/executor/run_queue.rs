@@ -129,7 +129,7 @@ mod tests {
 
     fn waiting(number: u64) -> QueuedRun {
         let resource = ResourceId::new("noop", format!("n{number}"));
-        let vertex = VertexId { resource, generation: 1 };
+        let vertex = VertexId { resource, graph_number: 1 };
         QueuedRun { vertex, run: RunId(number), refresh: false, received: Fields::new() }
     }
 

@@ -395,7 +395,7 @@ mod tests {
     #[tokio::test]
     async fn panic_in_a_resource_fails_only_its_run() {
         let mut runs = Runs::new();
-        let vertex = VertexId { resource: ResourceId::new("noop", "n"), generation: 1 };
+        let vertex = VertexId { resource: ResourceId::new("noop", "n"), graph_number: 1 };
         runs.start(vertex.clone(), RunId(7), Arc::new(Panics), context(), Duration::ZERO);
         let finished = runs.next().await.remove(0);
         assert_eq!((finished.vertex, finished.run), (vertex, RunId(7)));
@@ -430,7 +430,7 @@ mod tests {
     async fn run_cancelled_during_its_delay_does_not_start() {
         for blocks in [false, true] {
             let mut runs = Runs::new();
-            let vertex = VertexId { resource: ResourceId::new("noop", "n"), generation: 1 };
+            let vertex = VertexId { resource: ResourceId::new("noop", "n"), graph_number: 1 };
             runs.start(
                 vertex,
                 RunId(7),

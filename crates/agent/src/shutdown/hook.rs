@@ -31,14 +31,14 @@ pub(crate) struct HookSettings {
 /// Keeps the unit up to date. It may outlive the last export: its drain then takes no time.
 #[derive(Default)]
 pub(crate) struct ShutdownHook {
-    generation: u64,
+    graph_number: u64,
     settings: Option<watch::Sender<HookSettings>>,
 }
 
 impl ShutdownHook {
     /// Returns true once for each graph.
-    pub(crate) fn is_outdated(&mut self, generation: u64) -> bool {
-        std::mem::replace(&mut self.generation, generation) != generation
+    pub(crate) fn is_outdated(&mut self, graph_number: u64) -> bool {
+        std::mem::replace(&mut self.graph_number, graph_number) != graph_number
     }
 
     pub(crate) fn install(&mut self, wanted: HookSettings, state_dir: &Arc<Path>) {

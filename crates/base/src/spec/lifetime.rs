@@ -27,8 +27,8 @@ pub fn duration(text: &str) -> Option<Duration> {
 impl Lifetime {
     /// The shortest allowed lifetime, in seconds. etcd grants no shorter lease.
     pub const SECONDS_MIN: u64 = 2;
-    /// The shortest lifetime that older agents can read.
-    const OLDER_SECONDS_MIN: u64 = 10;
+    /// See [`Lifetime::in_checksum`].
+    const CHECKSUM_SECONDS_MIN: u64 = 10;
     /// The longest lifetime in seconds. It equals thirty days.
     pub const SECONDS_MAX: u64 = 30 * 86_400;
 
@@ -47,13 +47,14 @@ impl Lifetime {
 
     /// Whether the lifetime is shorter than ten seconds.
     pub fn is_short(self) -> bool {
-        matches!(self, Lifetime::For(seconds) if seconds < Lifetime::OLDER_SECONDS_MIN)
+        matches!(self, Lifetime::For(seconds) if seconds < Lifetime::CHECKSUM_SECONDS_MIN)
     }
 
-    /// The nearest lifetime that older agents can read.
+    /// The lifetime as it stands in stored records and their checksums, which has a minimum. Every
+    /// version must compute the same checksums.
     #[must_use]
-    pub fn for_older_agents(self) -> Self {
-        if self.is_short() { Lifetime::For(Lifetime::OLDER_SECONDS_MIN) } else { self }
+    pub fn in_checksum(self) -> Self {
+        if self.is_short() { Lifetime::For(Lifetime::CHECKSUM_SECONDS_MIN) } else { self }
     }
 }
 

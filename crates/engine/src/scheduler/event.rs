@@ -22,14 +22,14 @@ impl Timestamp {
 }
 
 /// Identifies one version of a resource in the running graph. When a new graph replaces the
-/// resource, the ID gets a higher `generation`. The engine ignores events that carry an old ID.
+/// resource, the ID gets a higher `graph_number`. The engine ignores events that carry an old ID.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct VertexId {
     /// The kind and name of the resource.
     pub resource: ResourceId,
     /// The sequence number of the graph in which the resource was added or last replaced. Each
     /// graph that the engine loads gets a higher number.
-    pub generation: u64,
+    pub graph_number: u64,
 }
 
 /// Hashes only the name, which is cheaper. Few vertices of a graph share a name.
@@ -41,7 +41,7 @@ impl Hash for VertexId {
 
 impl fmt::Display for VertexId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}@{}", self.resource, self.generation)
+        write!(f, "{}@{}", self.resource, self.graph_number)
     }
 }
 

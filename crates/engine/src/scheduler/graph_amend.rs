@@ -55,7 +55,7 @@ impl Engine {
     fn replace_slot(&mut self, now: Timestamp, new: &Graph, at: usize) {
         let resource = self.slots[at].id.resource.clone();
         let Some(vertex) = new.vertices.get(&resource) else { return };
-        let id = VertexId { resource, generation: self.generation };
+        let id = VertexId { resource, graph_number: self.graph_number };
         let mut old = std::mem::replace(&mut self.slots[at], VertexState::new(id, vertex, now));
         self.commands.push(Command::Unwatch(old.id.clone()));
         self.keep_removed_run(&old);

@@ -17,7 +17,7 @@ impl Engine {
         if matches!(self.mode, Mode::Stopping { .. } | Mode::Stopped) {
             return;
         }
-        self.generation += 1;
+        self.graph_number += 1;
         self.rules.is_outdated = true;
         if let Some(changed) = self.changed_slots(&new) {
             let had_edits = self.has_edits(&changed);
@@ -119,7 +119,7 @@ impl Engine {
                 self.slots.push(slot);
                 continue;
             }
-            let vertex_id = VertexId { resource: id.clone(), generation: self.generation };
+            let vertex_id = VertexId { resource: id.clone(), graph_number: self.graph_number };
             let mut slot = VertexState::new(vertex_id, vertex, now);
             slot.awaits_old_run = self.removed_runs.contains_key(id);
             while let Some(old) = removed.next_if(|old| old.id.resource <= *id) {

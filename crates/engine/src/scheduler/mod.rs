@@ -107,7 +107,7 @@ pub struct Engine {
     /// resource and the resource to refresh.
     inherited_refreshes: BTreeSet<(ResourceId, ResourceId)>,
     /// Number of the newest graph.
-    generation: u64,
+    graph_number: u64,
     /// Number of the newest run.
     last_run: u64,
     /// The commands that the current call of [`Engine::step`] will return.
@@ -138,7 +138,7 @@ impl Engine {
             complete: true,
             convergence: ConvergenceTimer::new(options.converged_after),
             inherited_refreshes: BTreeSet::new(),
-            generation: 0,
+            graph_number: 0,
             last_run: 0,
             commands: Vec::new(),
         }
@@ -225,7 +225,7 @@ impl Engine {
     /// removed or replaced the vertex.
     fn find(&mut self, vertex: &VertexId) -> Option<usize> {
         let at = self.position_near(&vertex.resource)?;
-        (self.slots[at].id.generation == vertex.generation).then_some(at)
+        (self.slots[at].id.graph_number == vertex.graph_number).then_some(at)
     }
 
     /// Does the same as [`Engine::position`], and remembers the result for the next search.

@@ -96,7 +96,7 @@ pub struct Undoer {
     /// For the plan under way: the examined resources, each with the risks of its undo.
     examined: BTreeMap<String, Vec<Risk>>,
     after_save: AfterSave,
-    /// The generation of the ledger from which the running steps come. `None` without steps.
+    /// The change count of the ledger from which the running steps come. `None` without steps.
     arranged_at: Option<u64>,
     /// The resources of the running graph that may fail beside the old objects that they replace.
     successors: BTreeSet<ResourceId>,
@@ -321,7 +321,7 @@ impl Undoer {
         self.is_undecided = plan.is_undecided;
         self.held = holds(ledger.entries.values()).len();
         let arrangement = self.arrange(ledger, plan);
-        self.arranged_at = arrangement.is_some().then_some(ledger.generation);
+        self.arranged_at = arrangement.is_some().then_some(ledger.change_count);
 
         // A successor may have been rejected while the undo of the old object was not due yet.
         let successors = arrangement.as_ref().map(Arrangement::successors).unwrap_or_default();
@@ -382,7 +382,7 @@ impl Undoer {
 
         // A step can wait for days. The repairs in that time must not cost a plan each.
         let has_moved_on = before.is_some_and(|before| before != self.progress)
-            || self.arranged_at.is_some_and(|generation| generation != ledger.generation);
+            || self.arranged_at.is_some_and(|change_count| change_count != ledger.change_count);
         if has_moved_on || !revision.ended.is_empty() || !revision.changed.is_empty() {
             vec![self.save(revision, AfterSave::Plan)]
         } else if revision.basis.is_some() {

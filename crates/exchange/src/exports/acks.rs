@@ -13,12 +13,12 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::collector::kept::KeepCause;
+use super::convergence::Ack;
 use super::records::keys;
 use super::{Address, ExportTopic};
 use crate::deploys::progress::KnownHost;
 use crate::questions::{self, QUESTION_BYTES_MAX};
-use quorate_base::ident::{HostName, Lenient, ResourceId};
+use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::spec::rule::Reference;
 use quorate_base::store::{Change, Entry};
 use quorate_engine::graph::{Collected, Graph};
@@ -203,32 +203,6 @@ impl Requests {
     pub fn up_to(&self, revision: i64) -> Vec<(i64, Arc<Request>)> {
         self.0.values().filter(|(_, request)| request.revision <= revision).cloned().collect()
     }
-}
-
-/// A host's answer to a [`Request`]. It has no error texts, because they could contain secrets.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Ack {
-    /// The revision of the request's key.
-    pub request: i64,
-    /// Whether all of [`Request::resources`] have run. The answer then changes no more.
-    pub done: bool,
-    /// How many resources have failed among them, or block one of them.
-    pub failures: usize,
-    /// The first of their names. Empty on a host that answers no questions.
-    pub failed: Vec<String>,
-    /// How many exports and rules the host does not apply, for example because of a guard.
-    pub held: usize,
-    /// The hosts whose withdrawn exports are still applied. If the request names no exports, these
-    /// are the hosts that a guard keeps in a rule for its topics.
-    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    pub kept: BTreeSet<String>,
-    /// Why they are.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub keep_cause: Option<Lenient<KeepCause>>,
-    /// No rule of the host has had the withdrawn exports.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub is_unaffected: bool,
 }
 
 /// Why nobody waits for the acknowledgement of a host.

@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::acks::Ack;
 use super::collector::CollectedList;
+use super::collector::kept::KeepCause;
 use super::records::set_sum::Sum;
 use crate::generation::{self, GENERATION};
 use crate::locks::turns::TurnReport;
@@ -231,6 +231,32 @@ pub fn missing(
     };
     let missing = present.iter().filter_map(|host| Some((host, why(host)?)));
     missing.map(|(host, why)| Missing { host: host.to_string(), why: why.into() }).collect()
+}
+
+/// A host's answer to a request of `acks`. It has no error texts, because they could contain secrets.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Ack {
+    /// The revision of the request's key.
+    pub request: i64,
+    /// Whether all resources of the request have run. The answer then changes no more.
+    pub done: bool,
+    /// How many resources have failed among them, or block one of them.
+    pub failures: usize,
+    /// The first of their names. Empty on a host that answers no questions.
+    pub failed: Vec<String>,
+    /// How many exports and rules the host does not apply, for example because of a guard.
+    pub held: usize,
+    /// The hosts whose withdrawn exports are still applied. If the request names no exports, these
+    /// are the hosts that a guard keeps in a rule for its topics.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub kept: BTreeSet<String>,
+    /// Why they are.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keep_cause: Option<Lenient<KeepCause>>,
+    /// No rule of the host has had the withdrawn exports.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_unaffected: bool,
 }
 
 #[cfg(test)]

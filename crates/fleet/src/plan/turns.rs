@@ -51,7 +51,7 @@ fn services_of(host: &KnownHost) -> impl Iterator<Item = &ServiceReport> {
 
 /// Says for whom the restarts would have to wait, in one sentence for each service. `restarts` gets
 /// a host and a lock.
-pub fn expected_waits(
+pub(super) fn expected_waits(
     hosts: &KnownHosts,
     services: &[PlannedService],
     restarts: impl Fn(&HostName, &str) -> bool,
@@ -89,7 +89,7 @@ pub fn expected_waits(
 
 /// The services that `host` would restart once `removed` has left, although the present `min_up`
 /// forbids that. `is_refreshed` says whether the removal itself refreshes a resource.
-pub fn restarts_after_removal(
+pub(super) fn restarts_after_removal(
     hosts: &KnownHosts,
     host: &HostName,
     removed: &HostName,

@@ -13,7 +13,8 @@ use quorate_base::ident::HostName;
 use quorate_exchange::deploys::DeployRecord;
 use quorate_exchange::deploys::progress::{HostStates, KnownHost, KnownHosts};
 use quorate_exchange::exports::Exports;
-use quorate_exchange::exports::acks::{Ack, Request};
+use quorate_exchange::exports::acks::Request;
+use quorate_exchange::exports::convergence::Ack;
 
 /// How long a rollout waits to learn what already fails. A busy host answers too.
 const SURVEY_LIMIT: Duration = Duration::from_secs(10);

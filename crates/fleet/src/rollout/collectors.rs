@@ -6,8 +6,9 @@ use std::sync::Arc;
 use quorate_base::ident::{HostName, counted};
 use quorate_exchange::deploys::progress::{HostState, KnownHost};
 use quorate_exchange::exports::Export;
-use quorate_exchange::exports::acks::{Absence, Ack};
+use quorate_exchange::exports::acks::Absence;
 use quorate_exchange::exports::collector::outcome::KeptHosts;
+use quorate_exchange::exports::convergence::Ack;
 use quorate_exchange::exports::roster::interest::Interest;
 
 /// What a check predicts for a host with collect rules.

@@ -47,7 +47,7 @@ pub struct View<'a> {
     pub entries: &'a Entries,
     pub basis: Option<&'a Basis>,
     /// Grows whenever an entry changes.
-    pub generation: u64,
+    pub change_count: u64,
     /// How often the objects of each resource have come back, because a new one has failed.
     pub returns: &'a BTreeMap<String, u32>,
     /// The handle that new steps get. The ledger is locked for as long as the view exists.
@@ -84,7 +84,7 @@ struct Book {
     /// The numbers of the open entries, each after the hash of its claim.
     open: BTreeSet<(u64, u64)>,
     hash: QuickHash,
-    generation: u64,
+    change_count: u64,
     newest: u64,
     basis: Option<Basis>,
     log: Log,
@@ -119,7 +119,7 @@ impl Book {
     }
 
     fn put(&mut self, entry: Entry) {
-        self.generation += 1;
+        self.change_count += 1;
         self.newest = self.newest.max(entry.n);
         let old = self.entries.get(&entry.n).filter(|old| old.is_open()).map(|old| &old.claim);
         let new = entry.is_open().then_some(&entry.claim);
@@ -136,7 +136,7 @@ impl Book {
 
     fn take(&mut self, n: u64) -> Option<Entry> {
         let old = self.entries.remove(&n)?;
-        self.generation += 1;
+        self.change_count += 1;
         if old.is_open() {
             self.open.remove(&(self.hash.hash_one(&old.claim), n));
         }
@@ -249,7 +249,7 @@ impl Ledger {
         View {
             entries: &book.entries,
             basis: book.basis.as_ref(),
-            generation: book.generation,
+            change_count: book.change_count,
             returns,
             for_steps: self,
         }

@@ -26,7 +26,6 @@ pub use schema::{editor_schema, role_schema, schema, site_schema};
 
 use self::findings::Findings;
 pub use self::rules::policy::{policy, policy_text};
-use self::rules::side;
 use self::tree::node::Node;
 
 /// The maximum size of a YAML text, in bytes. A graph of this size can declare a hundred thousand

@@ -209,7 +209,7 @@ mod tests {
         for source in [
             "xtask/netshim/src/main.rs",
             "xtask/lab/src/lib.rs",
-            "xtask/start/src/main.rs",
+            "xtask/launcher/src/main.rs",
             "xtask/tests/main.rs",
         ] {
             assert_eq!(self::mark(source), mark, "{source}");

@@ -87,8 +87,8 @@ impl Executor {
 
     fn way_to(&mut self, package: &ResourceId) -> WayToPackage {
         let waits = &mut self.prerequisites.parked.for_packages;
-        let (generation, predecessors) = &mut waits.predecessors;
-        if std::mem::replace(generation, self.running.generation) != self.running.generation {
+        let (graph_number, predecessors) = &mut waits.predecessors;
+        if std::mem::replace(graph_number, self.running.graph_number) != self.running.graph_number {
             predecessors.clear();
             for (from, to) in self.running.graph.edges.keys() {
                 predecessors.entry(to.clone()).or_default().push(from.clone());

@@ -4,7 +4,7 @@ use super::*;
 use quorate_base::ident::ResourceId;
 
 fn vertex(name: &str) -> VertexId {
-    VertexId { resource: ResourceId::new("file", name), generation: 1 }
+    VertexId { resource: ResourceId::new("file", name), graph_number: 1 }
 }
 
 fn on(file_watcher: FileWatcherHandle) -> Watches {

@@ -450,11 +450,11 @@ impl Model {
         self.graph = Some(graph.clone());
     }
 
-    /// Creates the state of a new vertex. The vertex starts with generation 0 as a placeholder. The
+    /// Creates the state of a new vertex. The vertex starts with graph number 0 as a placeholder. The
     /// model later takes the real value from the engine's `Watch` command.
     fn new_vertex(&self, id: &ResourceId, spec: &Vertex) -> ModelVertex {
         ModelVertex {
-            vertex: VertexId { resource: id.clone(), generation: 0 },
+            vertex: VertexId { resource: id.clone(), graph_number: 0 },
             spec: spec.clone(),
             watch: None,
             running: None,

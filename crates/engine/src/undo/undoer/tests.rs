@@ -121,7 +121,7 @@ impl Host {
         let view = View {
             entries: &self.entries,
             basis: Some(&self.basis),
-            generation: 0,
+            change_count: 0,
             returns: &BTreeMap::new(),
             for_steps: &Arc::new(Ledger::empty("/nonexistent".as_ref())),
         };

@@ -22,7 +22,7 @@ impl Sum {
     /// The checksum of one record, computed from its name, its lifetime and the digest of its
     /// content.
     pub fn of(name: &str, life: Life, digest: &str) -> Self {
-        Sum::of_parts([name, &life.for_older_agents().to_string(), digest].map(str::as_bytes))
+        Sum::of_parts([name, &life.in_checksum().to_string(), digest].map(str::as_bytes))
     }
 
     /// The checksum of one item that consists of these byte strings.

@@ -11,7 +11,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::wanted::{Sealing, WantedExport, wanted};
+use super::wanted::{Sealing, WantedExport};
 use crate::exports::operator_settings::permissions::MissingRight;
 use crate::exports::records::host::{Publisher, Session};
 use crate::exports::records::keys;

@@ -195,7 +195,7 @@ fn written(kind: &str, record: &Record, body: Option<&Body>) -> Vec<u8> {
         labels: (!plain).then_some(&record.labels),
         to: (!plain).then(|| to_wire(&record.to)),
         schema: format!("{kind}@{SCHEMA}"),
-        life: record.life.for_older_agents().to_string(),
+        life: record.life.in_checksum().to_string(),
         session: &session,
         generation: record.generation,
         fields: body.is_none().then(|| wire_fields(&record.fields)),
@@ -268,7 +268,7 @@ fn read(kind: &str, bytes: &[u8]) -> Result<Decoded, Content> {
     let schema = text(&mut map, "schema")?;
     let life = life(form, &text(&mut map, "life")?)?;
     let session = text(&mut map, "session")?;
-    let life = short_life(&session).filter(|it| it.for_older_agents() == life).unwrap_or(life);
+    let life = short_life(&session).filter(|it| it.in_checksum() == life).unwrap_or(life);
     let at = written_at(&session);
     let generation = generation(&mut map)?;
     let declared = text(&mut map, "digest")?;
