@@ -29,5 +29,6 @@ mod sites;
 mod store;
 mod surface;
 mod templates;
+mod turns;
 mod undo;
 mod yaml;
