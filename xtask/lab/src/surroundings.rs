@@ -6,6 +6,9 @@ use std::sync::OnceLock;
 
 use crate::paths;
 
+/// A book sets this variable for its commands. They then print no notes about this machine.
+pub const RECORDED: &str = "QUORATE_RECORDED";
+
 /// The surroundings of this process.
 #[derive(Debug)]
 pub struct Surroundings {

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 
+use super::find;
 use super::plan::{Listed, labels, names};
-use super::{RECORDED, find};
 use crate::engine::Engine;
 use crate::paths::Exit;
+use crate::surroundings::RECORDED;
 
 /// Plain processes need no container engine, so they do not wait longer than this for one.
 const GLANCE_LIMIT: Duration = Duration::from_secs(10);

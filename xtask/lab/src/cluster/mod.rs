@@ -18,6 +18,7 @@ use crate::image::{self, Planned};
 use crate::interrupt::Stop;
 use crate::paths::Exit;
 use crate::project::{CONFIGURATION, FIRST_SITE};
+pub use crate::surroundings::RECORDED;
 use crate::ui::{Ui, counted, table};
 
 mod args;
@@ -52,8 +53,6 @@ use self::plan::objects::{Agent, Wanted};
 
 /// `cluster view` sets this variable for its commands. `up` then does not suggest the page.
 pub const VIEWED: &str = "QUORATE_VIEWED";
-/// A book sets this variable for its commands. They then print no notes about this machine.
-pub const RECORDED: &str = "QUORATE_RECORDED";
 
 /// The subcommand that shows the state of an agent.
 const SHOW_STATUS: &str = "exec h1 -- quorate status";

@@ -5,11 +5,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::Context;
-use sha2::{Digest, Sha256};
-
-use super::record::Build;
 use lab::paths;
 use lab::ui::Ui;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 
 /// The source paths of the agent and of the toolkit. The check for uncommitted changes looks only
 /// at these paths.
@@ -44,6 +43,26 @@ impl Programs {
         let etcd_version = version.split_whitespace().nth(2).unwrap_or_default().to_owned();
         let digest = hex::encode(digest.finalize());
         Ok(Programs { agent, older_agent, etcd, digest, etcd_version })
+    }
+}
+
+/// Identifies the build of quorate that was tested.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Build {
+    /// The commit that was checked out.
+    pub(super) commit: String,
+    /// Whether the tested programs were built from a clean checkout of `commit`.
+    pub(super) exact: bool,
+    /// The content digest of the container image that the nodes run.
+    pub(super) image: String,
+}
+
+impl Build {
+    /// Whether two builds are equivalent: they have the same image, or both were built from clean
+    /// checkouts of the same commit.
+    pub(super) fn same(&self, other: &Build) -> bool {
+        let commit = self.exact && other.exact && self.commit == other.commit;
+        commit || self.image == other.image
     }
 }
 

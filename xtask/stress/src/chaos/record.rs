@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::Outcome;
 use super::collected::{FileOutcome, FileResults};
 use super::history::{Act, largest_gap};
+use super::programs::Build;
 use super::schedule::{Event, Frame, Kind, describe};
 
 /// The version of the history file's format. Increase it when [`Row`] changes, or when the test
@@ -17,26 +18,6 @@ use super::schedule::{Event, Frame, Kind, describe};
 const SCHEMA: u8 = 2;
 /// The maximum number of problems that the history file lists for one test run.
 const WRONG: usize = 3;
-
-/// Identifies the build of quorate that was tested.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Build {
-    /// The commit that was checked out.
-    pub(super) commit: String,
-    /// Whether the tested programs were built from a clean checkout of `commit`.
-    pub(super) exact: bool,
-    /// The content digest of the container image that the nodes run.
-    pub(super) image: String,
-}
-
-impl Build {
-    /// Whether two builds are equivalent: they have the same image, or both were built from clean
-    /// checkouts of the same commit.
-    fn same(&self, other: &Build) -> bool {
-        let commit = self.exact && other.exact && self.commit == other.commit;
-        commit || self.image == other.image
-    }
-}
 
 /// One line of the history file: a schedule of faults, and the result of running that schedule.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

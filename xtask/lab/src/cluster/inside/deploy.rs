@@ -2,7 +2,6 @@
 //! node's agent already has access to the store, so this machine needs no published ports or
 //! certificates.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -12,7 +11,7 @@ use crate::cluster::args::Global;
 use crate::cluster::nodes::graph_source;
 use crate::cluster::plan::cuts::{self, Cut};
 use crate::cluster::plan::{labels, names};
-use crate::cluster::status::View;
+use crate::cluster::status::{View, look};
 use crate::cluster::{find, harmless, lock, web_page};
 use crate::engine::{Engine, FileEntry, NO_LIMIT, State};
 use crate::interrupt::Stop;
@@ -214,26 +213,8 @@ fn failed_debian_kind(line: &str) -> Option<&str> {
 
 /// Whether no host of the cluster follows deploys.
 async fn has_only_own_files(engine: &Engine, id: &str) -> bool {
-    let states = host_states(engine, id).await;
+    let states = look::host_states(engine, id).await;
     !states.is_empty() && states.values().all(|state| state == "own-file")
-}
-
-/// Asks a node for the `state` of each host in `quorate deploy status`. Empty without an answer.
-pub(crate) async fn host_states(engine: &Engine, id: &str) -> BTreeMap<String, String> {
-    let words = ["quorate", "deploy", "status", "--json"].map(str::to_owned);
-    let Ok(output) = command::program(engine, id, &words, engine.step_limit()).await else {
-        return BTreeMap::new();
-    };
-    let status: serde_json::Value =
-        serde_json::from_str(&output.lines.join("\n")).unwrap_or_default();
-
-    let mut states = BTreeMap::new();
-    for host in status["hosts"].as_array().into_iter().flatten() {
-        if let (Some(name), Some(state)) = (host["host"].as_str(), host["state"].as_str()) {
-            states.insert(name.to_owned(), state.to_owned());
-        }
-    }
-    states
 }
 
 /// Creates an empty directory in a node, and returns its path.

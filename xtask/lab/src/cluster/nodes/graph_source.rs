@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::try_join_all;
 
 use super::power;
-use crate::cluster::inside::{command, copy, deploy};
+use crate::cluster::inside::{command, copy};
 use crate::cluster::plan::objects::Agent;
 use crate::cluster::plan::{Listed, cuts, labels, names};
 use crate::cluster::status::look;
@@ -238,7 +238,7 @@ async fn await_cluster(
 
     let start = Instant::now();
     while start.elapsed() < REPORT_LIMIT {
-        let states = deploy::host_states(engine, &node.id).await;
+        let states = look::host_states(engine, &node.id).await;
         let has_reported =
             |(host, source): &(String, GraphSource)| match states.get(host).map(String::as_str) {
                 None | Some("offline" | "silent") => !reaches_leader(host),

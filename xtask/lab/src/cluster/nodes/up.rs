@@ -13,7 +13,7 @@ use tokio::sync::OnceCell;
 
 use super::wait::{Deadline, Wait};
 use super::{down, graph_source, hosts, marker, token};
-use crate::cluster::inside::{command, copy, deploy};
+use crate::cluster::inside::{command, copy};
 use crate::cluster::network::{exchange, partition, unplug};
 use crate::cluster::plan::addresses::{Place, Site};
 use crate::cluster::plan::chosen::ChosenAddresses;
@@ -439,7 +439,7 @@ impl<'a> Run<'a> {
         let Some((_, asked)) = running else { return Ok(()) };
         let start = Instant::now();
         while start.elapsed() < self.engine.step_limit() {
-            let states = deploy::host_states(self.engine, &asked.id).await;
+            let states = look::host_states(self.engine, &asked.id).await;
             if states.get(&names::node(number)).is_none_or(|state| state == "offline") {
                 break;
             }

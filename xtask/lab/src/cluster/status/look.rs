@@ -1,5 +1,6 @@
 //! Queries the agents of all nodes for their status.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -104,4 +105,21 @@ async fn until_paused(engine: &Engine, id: &str) {
             return;
         }
     }
+}
+
+/// Asks a node for the `state` of each host in `quorate deploy status`. Empty without an answer.
+pub(crate) async fn host_states(engine: &Engine, id: &str) -> BTreeMap<String, String> {
+    let words = ["quorate", "deploy", "status", "--json"].map(str::to_owned);
+    let Ok(output) = command::program(engine, id, &words, engine.step_limit()).await else {
+        return BTreeMap::new();
+    };
+    let status: Value = serde_json::from_str(&output.lines.join("\n")).unwrap_or_default();
+
+    let mut states = BTreeMap::new();
+    for host in status["hosts"].as_array().into_iter().flatten() {
+        if let (Some(name), Some(state)) = (host["host"].as_str(), host["state"].as_str()) {
+            states.insert(name.to_owned(), state.to_owned());
+        }
+    }
+    states
 }

@@ -12,6 +12,7 @@ use anyhow::Context as _;
 use crate::image::apt::{self, Apt, Purpose, SUITE};
 use crate::image::{archive, fetch};
 use crate::paths::Exit;
+use crate::surroundings::RECORDED;
 use crate::ui::Ui;
 
 /// The script that adds packages to a repository, here and in a node.
@@ -41,7 +42,7 @@ pub(super) async fn lock() -> anyhow::Result<File> {
         return Ok(locked??);
     }
 
-    if std::env::var_os(crate::cluster::RECORDED).is_none() {
+    if std::env::var_os(RECORDED).is_none() {
         eprintln!("note: waiting for another check, which is building an image for its nodes");
     }
     Ok(receiver.await??)
