@@ -28,6 +28,7 @@ pub mod duration;
 pub mod engine;
 pub mod http;
 pub mod image;
+pub mod inotify;
 pub mod interrupt;
 pub mod paths;
 pub mod project;

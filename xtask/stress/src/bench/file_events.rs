@@ -3,13 +3,12 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
-use nix::poll::{PollFd, PollFlags, PollTimeout};
-use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify, InotifyEvent, WatchDescriptor};
+use lab::inotify::wait_for_events;
+use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify, WatchDescriptor};
 
 use crate::processes::agent::PATIENCE;
 
@@ -34,7 +33,8 @@ impl Watcher {
     /// Waits for any change; returns the names of the changed files. The list is empty if nothing
     /// changes before `until`.
     pub(super) fn next(&self, until: Instant) -> anyhow::Result<Vec<String>> {
-        let events = next(&self.events, until)?.into_iter();
+        let time_left = until.saturating_duration_since(Instant::now());
+        let events = wait_for_events(&self.events, time_left)?.into_iter();
         Ok(events.filter_map(|it| Some(it.name?.to_string_lossy().into_owned())).collect())
     }
 
@@ -54,16 +54,6 @@ impl Watcher {
             self.next(until)?;
         }
         Ok(true)
-    }
-}
-
-fn next(events: &Inotify, until: Instant) -> anyhow::Result<Vec<InotifyEvent>> {
-    let left = until.saturating_duration_since(Instant::now());
-    let left = PollTimeout::try_from(left).unwrap_or(PollTimeout::MAX);
-    let mut descriptors = [PollFd::new(events.as_fd(), PollFlags::POLLIN)];
-    match nix::poll::poll(&mut descriptors, left)? {
-        0 => Ok(Vec::new()),
-        _ => Ok(events.read_events()?),
     }
 }
 
@@ -112,7 +102,7 @@ impl Files {
                     took.len()
                 );
             }
-            for event in next(&self.events, began + PATIENCE)? {
+            for event in wait_for_events(&self.events, PATIENCE.saturating_sub(began.elapsed()))? {
                 touched.extend(self.all.iter().position(|(watch, _)| *watch == event.wd));
             }
         }

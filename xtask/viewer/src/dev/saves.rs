@@ -3,29 +3,23 @@
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
-use std::os::fd::AsFd as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
+use lab::inotify::{SAVE_EVENTS, wait_for_events};
 use nix::errno::Errno;
-use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::inotify::{AddWatchFlags as Flags, InitFlags, Inotify, WatchDescriptor};
 
 use super::inbox::Inbox;
 
 /// An editor saves in several steps. It is done when nothing has happened for this long.
-const QUIET_MS: u8 = 80;
+const QUIET_TIME: Duration = Duration::from_millis(80);
 /// A program that keeps writing delays a deploy by at most this time.
 const DELAY_MAX: Duration = Duration::from_secs(1);
 /// Editors and prompts keep changing these directories.
 const REPOSITORIES: [&str; 5] = [".git", ".hg", ".svn", ".bzr", ".jj"];
-const CHANGES: Flags = Flags::IN_CLOSE_WRITE
-    .union(Flags::IN_CREATE)
-    .union(Flags::IN_DELETE)
-    .union(Flags::IN_MOVE)
-    .union(Flags::IN_ATTRIB);
 
 /// Reports each save from now on.
 pub(super) fn watch(site: &Path, inbox: Arc<Inbox>) -> anyhow::Result<()> {
@@ -53,7 +47,7 @@ impl Watcher {
     fn new(site: &Path) -> anyhow::Result<Watcher> {
         let root = site.canonicalize()?;
         let inotify = Inotify::init(InitFlags::IN_CLOEXEC)?;
-        let parent = root.parent().and_then(|parent| inotify.add_watch(parent, CHANGES).ok());
+        let parent = root.parent().and_then(|parent| inotify.add_watch(parent, SAVE_EVENTS).ok());
         let watcher = Watcher { inotify, root, parent };
         watcher.add_directories()?;
         Ok(watcher)
@@ -64,7 +58,7 @@ impl Watcher {
         let mut open = vec![self.root.clone()];
         while let Some(directory) = open.pop() {
             // The check of the site reports a directory that is missing or unreadable.
-            if self.inotify.add_watch(&directory, CHANGES) == Err(Errno::ENOSPC) {
+            if self.inotify.add_watch(&directory, SAVE_EVENTS) == Err(Errno::ENOSPC) {
                 bail!("there are too many directories; raise fs.inotify.max_user_watches");
             }
             for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
@@ -80,25 +74,16 @@ impl Watcher {
     /// Waits for a save, and returns the names of the changed files, without their directories.
     fn next_save(&self) -> anyhow::Result<BTreeSet<OsString>> {
         let mut names = BTreeSet::new();
-        while !self.has_changed(PollTimeout::NONE, &mut names)? {}
+        while !self.has_changed(Duration::MAX, &mut names)? {}
 
         let start = Instant::now();
-        while start.elapsed() < DELAY_MAX && self.has_changed(QUIET_MS.into(), &mut names)? {}
+        while start.elapsed() < DELAY_MAX && self.has_changed(QUIET_TIME, &mut names)? {}
         Ok(names)
     }
 
     /// Waits for events, and returns whether one concerns the site. Adds their files to `names`.
-    fn has_changed(
-        &self,
-        limit: PollTimeout,
-        names: &mut BTreeSet<OsString>,
-    ) -> anyhow::Result<bool> {
-        let mut events =
-            match poll(&mut [PollFd::new(self.inotify.as_fd(), PollFlags::POLLIN)], limit) {
-                Ok(0) | Err(Errno::EINTR) => return Ok(false),
-                Ok(_) => self.inotify.read_events()?,
-                Err(why) => return Err(why.into()),
-            };
+    fn has_changed(&self, limit: Duration, names: &mut BTreeSet<OsString>) -> anyhow::Result<bool> {
+        let mut events = wait_for_events(&self.inotify, limit)?;
         events
             .retain(|it| Some(it.wd) != self.parent || it.name.as_deref() == self.root.file_name());
 
@@ -133,7 +118,7 @@ mod tests {
         ] {
             let mut shell = std::process::Command::new("sh");
             assert!(shell.args(["-ec", script]).current_dir(&home).status().unwrap().success());
-            let has_changed = watcher.has_changed(PollTimeout::ZERO, &mut BTreeSet::new());
+            let has_changed = watcher.has_changed(Duration::ZERO, &mut BTreeSet::new());
             assert_eq!(has_changed.unwrap(), is_seen, "{script}");
         }
         std::fs::remove_dir_all(home).unwrap();

@@ -7,7 +7,8 @@ use std::sync::mpsc::{self, Receiver};
 use std::thread;
 use std::time::Duration;
 
-use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify};
+use lab::inotify::SAVE_EVENTS;
+use nix::sys::inotify::{InitFlags, Inotify};
 use nix::unistd::{getpgrp, tcgetpgrp};
 
 /// An editor saves in several steps. The file is whole after this much silence.
@@ -47,13 +48,7 @@ impl Requests {
 
     /// Does nothing if the directory is missing.
     pub(super) fn watch(&self, folder: &Path) {
-        // Cargo creates a program as a link, which nothing closes.
-        let changes = AddWatchFlags::IN_CLOSE_WRITE
-            | AddWatchFlags::IN_MOVE
-            | AddWatchFlags::IN_CREATE
-            | AddWatchFlags::IN_DELETE
-            | AddWatchFlags::IN_ATTRIB;
-        let _missing = self.changes.add_watch(folder, changes);
+        let _missing = self.changes.add_watch(folder, SAVE_EVENTS);
     }
 
     pub(super) fn next(&self) -> anyhow::Result<Request> {

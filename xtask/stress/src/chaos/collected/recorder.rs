@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -10,15 +9,14 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, ensure};
-use nix::errno::Errno;
-use nix::poll::{PollFd, PollFlags, poll};
+use lab::inotify::wait_for_events;
 use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify, InotifyEvent, WatchDescriptor};
 
 use super::timeline::{CollectedFile, Event, Moment};
 use crate::chaos::recipes::{END_OF_RELOAD, Recipe};
 
 /// How soon the thread notices that the run is over.
-const STOP_CHECK_MS: u16 = 200;
+const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The moments of a run so far.
 pub(super) struct Recorder {
@@ -112,11 +110,7 @@ struct Reader {
 impl Reader {
     fn run(mut self, inotify: &Inotify) -> anyhow::Result<usize> {
         while !self.recorder.is_over.load(Ordering::SeqCst) {
-            match poll(&mut [PollFd::new(inotify.as_fd(), PollFlags::POLLIN)], STOP_CHECK_MS) {
-                Ok(0) | Err(Errno::EINTR) => continue,
-                ready => ready?,
-            };
-            for event in inotify.read_events()? {
+            for event in wait_for_events(inotify, STOP_CHECK_INTERVAL)? {
                 ensure!(!event.mask.contains(AddWatchFlags::IN_Q_OVERFLOW), "inotify lost events");
                 if let Some(seen) = self.read(&event) {
                     self.recorder.record(seen);
