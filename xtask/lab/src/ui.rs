@@ -4,6 +4,7 @@ use std::io::{IsTerminal, Write};
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
+pub use quorate_protocol::text::counted;
 
 /// Time between two updates of a progress bar.
 const TICK: Duration = Duration::from_millis(120);
@@ -13,11 +14,6 @@ pub fn say(out: &mut impl Write, line: std::fmt::Arguments<'_>) {
     // Write the whole line at once, so that the lines of several threads do not mix.
     let written = out.write_all(format!("{line}\n").as_bytes());
     drop(written);
-}
-
-/// A number with its noun: `1 node`, `2 nodes`.
-pub fn counted(number: usize, what: &str) -> String {
-    if number == 1 { format!("1 {what}") } else { format!("{number} {what}s") }
 }
 
 /// The destination of progress messages.
