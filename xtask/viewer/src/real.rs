@@ -1,4 +1,4 @@
-//! Serves the picture of a real cluster for `quorate view`.
+//! Serves the dashboard of a real cluster for `quorate view`.
 //!
 //! That command has the login and follows the store. It starts this program with a socket as its
 //! standard input, and sends a [`Message`] in each line. The only thing that this side can request
@@ -17,7 +17,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 
-use crate::picture::{self, DetailsRequest};
+use crate::dashboard::{self, DetailsRequest};
 use crate::server::{self, Server};
 
 /// Within a version of the messages, keys may be added, but are never changed or removed.
@@ -93,7 +93,7 @@ async fn serve(args: &Args, stop: Stop) -> anyhow::Result<ExitCode> {
 
     let (observer, observations) = mpsc::channel(1);
     let (requester, requests) = mpsc::channel(1);
-    let (routes, mut narrator) = picture::of_source(observations, requester);
+    let (routes, mut narrator) = dashboard::of_source(observations, requester);
     server.answer(server::files("", &FILES), routes);
 
     let mut relaying = std::pin::pin!(stop.race(relay(&args.title, socket, observer, requests)));
@@ -118,7 +118,7 @@ fn input_socket() -> std::io::Result<UnixStream> {
     UnixStream::from_std(socket)
 }
 
-/// Passes snapshots to the picture, and its requests to `quorate view`, until the socket closes.
+/// Passes snapshots to the dashboard, and its requests to `quorate view`, until the socket closes.
 async fn relay(
     title: &str,
     socket: UnixStream,

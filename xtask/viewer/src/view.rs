@@ -15,7 +15,7 @@ use tokio::io::AsyncReadExt as _;
 use tokio::process::{Child, Command};
 use tokio::sync::mpsc;
 
-use crate::picture::{Answer, Click, Narrator, Picture};
+use crate::dashboard::{Answer, Click, Dashboard, Narrator};
 use crate::server::{self, Server};
 
 /// How many of the last lines of a failed command the page shows.
@@ -30,11 +30,11 @@ pub async fn run(request: ViewRequest<'_>) -> anyhow::Result<ExitCode> {
         server.open_browser();
     }
     let (sender, clicks) = mpsc::channel(1);
-    let picture = Picture::new(engine.clone(), cluster, sender);
-    server.answer(server::files("", &FILES), picture.routes());
+    let dashboard = Dashboard::new(engine.clone(), cluster, sender);
+    server.answer(server::files("", &FILES), dashboard.routes());
 
     stop.hold_briefly();
-    let mut session = Session { request, narrator: picture.follow().await, running: None };
+    let mut session = Session { request, narrator: dashboard.follow().await, running: None };
     let result = session.follow(clicks).await;
     session.narrator.end().await;
     if let Some(running) = session.running {

@@ -5,7 +5,7 @@ use crate::cluster::plan::objects::Agent;
 use crate::engine::Container;
 use crate::project::STATE;
 
-/// The name of a node in the picture: the one from its book, or else `h1` and so on.
+/// The name of a node in the dashboard: the one from its book, or else `h1` and so on.
 pub(super) fn name(node: &Container) -> &str {
     labels::get(&node.labels, if is_foreign(node) { labels::HOST } else { labels::NODE })
 }

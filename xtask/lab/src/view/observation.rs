@@ -20,7 +20,7 @@ use quorate_protocol::verdict::WaitReason;
 
 /// The version of the formats of observations and steps.
 pub(super) const VERSION: u32 = 1;
-/// How many resources of a host the picture has.
+/// How many resources of a host the dashboard has.
 pub(super) const RESOURCES_MAX: usize = 200;
 /// An agent probes the members once a second. So its status can name the old leader for this many
 /// milliseconds after an election.
@@ -69,7 +69,7 @@ pub enum What {
     Ports(Vec<Port>),
 }
 
-/// A message above the picture.
+/// A message above the dashboard.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Banner {
     /// Decides its colour and its sign.
@@ -137,7 +137,7 @@ pub enum Power {
     Removed,
 }
 
-/// What a node is in the picture: the role of its agent, or that it has none.
+/// What a node is in the dashboard: the role of its agent, or that it has none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Role {
@@ -268,7 +268,7 @@ pub(super) fn event_of(line: &Value) -> Option<Event> {
     })
 }
 
-/// The reasons as the picture shows them. Ordinary work comes and goes too fast to read.
+/// The reasons as the dashboard shows them. Ordinary work comes and goes too fast to read.
 pub(super) fn shown_waits(reasons: &[WaitReason]) -> Vec<String> {
     let lasting =
         reasons.iter().filter(|reason| reason.cause.known().is_some() && !reason.is_routine());
@@ -290,7 +290,7 @@ impl Status {
             members.insert(plain(&member.id), (plain(&member.host), role));
         }
 
-        // A full picture keeps the resources that need attention.
+        // A full dashboard keeps the resources that need attention.
         let mut sorted = Vec::from_iter(&agent.resources);
         sorted.sort_by_key(|resource| match resource.state.known() {
             Some(State::Failed) => 0,
@@ -334,7 +334,7 @@ impl Status {
         !self.roles.is_empty() || !self.groups.is_empty()
     }
 
-    /// A host that cannot name its roles stays where it was in the picture.
+    /// A host that cannot name its roles stays where it was in the dashboard.
     pub(super) fn keep_place(&mut self, before: &Status) {
         if !self.has_place() {
             self.roles.clone_from(&before.roles);

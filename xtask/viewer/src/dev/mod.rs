@@ -6,7 +6,7 @@
 //! command in a node. It never waits for the hosts to apply a deploy, so the next save can fix one
 //! that hangs. `report` decides what the statuses mean, `retries` which failures are older than
 //! the last save, and `leftovers` what earlier saves have left on a host. `screen` shows the result
-//! in the terminal and the picture. `ports` works on its own.
+//! in the terminal and the dashboard. `ports` works on its own.
 
 mod cluster;
 mod inbox;

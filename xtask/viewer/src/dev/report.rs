@@ -202,7 +202,7 @@ pub(super) struct Report {
     pub(super) state: State,
     pub(super) title: String,
     pub(super) text: String,
-    /// What the other hosts are doing, while one has failed. Only the picture shows it.
+    /// What the other hosts are doing, while one has failed. Only the dashboard shows it.
     #[serde(skip)]
     pub(super) progress: String,
     /// The deploy that the report is about.

@@ -1,4 +1,4 @@
-//! Shows reports and links in the terminal and in the picture, and runs the picture's buttons.
+//! Shows reports and links in the terminal and in the dashboard, and runs the dashboard's buttons.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -15,7 +15,7 @@ use super::Args;
 use super::inbox::Inbox;
 use super::ports::{Forwarded, Link, Protocol};
 use super::report::{Report, State};
-use crate::picture::{Click, Narrator, Picture};
+use crate::dashboard::{Click, Dashboard, Narrator};
 use crate::server::{self, Server};
 
 pub(super) struct Screen {
@@ -30,7 +30,7 @@ pub(super) struct Screen {
 }
 
 impl Screen {
-    /// Serves the picture of a cluster that need not exist yet.
+    /// Serves the dashboard of a cluster that need not exist yet.
     pub(super) async fn open(
         engine: Engine,
         cluster: &str,
@@ -44,8 +44,8 @@ impl Screen {
             server.open_browser();
         }
         let (sender, clicks) = mpsc::channel(1);
-        let picture = Picture::new(engine, cluster, sender);
-        server.answer(server::files("", &FILES), picture.routes());
+        let dashboard = Dashboard::new(engine, cluster, sender);
+        server.answer(server::files("", &FILES), dashboard.routes());
 
         let screen = Screen {
             shown: watch::Sender::new(Report::new(State::Busy, "", "")),
@@ -56,7 +56,7 @@ impl Screen {
             spinner: None,
         };
         let page = Page {
-            narrator: picture.follow().await,
+            narrator: dashboard.follow().await,
             lab: screen.lab.clone(),
             inbox,
             is_mistaken: false,

@@ -83,8 +83,8 @@ impl fmt::Display for Refusal {
 
 /// What has happened to the current nodes.
 pub(super) enum News {
-    /// The picture no longer shows the previous nodes.
-    PictureBegun,
+    /// The dashboard no longer shows the previous nodes.
+    DashboardBegun,
     Progress(String),
     Report(Report),
     WorkerEnded,
@@ -196,7 +196,7 @@ impl Board {
 
     pub(super) fn note(&mut self, news: News) -> Vec<Effect> {
         match news {
-            News::PictureBegun => self.nodes.has_picture = true,
+            News::DashboardBegun => self.nodes.has_picture = true,
             News::Progress(line) => {
                 if self.nodes.progress.len() == PROGRESS_LINES_MAX {
                     self.nodes.progress.pop_front();

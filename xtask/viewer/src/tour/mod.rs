@@ -20,13 +20,13 @@ use tokio::sync::{mpsc, watch};
 use self::board::{Board, Effect, News, Refusal, Wish};
 use self::routes::{Request, Site};
 use self::visit::Visit;
-use crate::picture::{Click, Picture};
+use crate::dashboard::{Click, Dashboard};
 use crate::server::{self, Server};
 
 /// The name of each tour's cluster starts with this.
 const CLUSTER_PREFIX: &str = "tour-";
-/// The picture's page is below this path.
-const PICTURE_PATH: &str = "/view";
+/// The dashboard's page is below this path.
+const DASHBOARD_PATH: &str = "/view";
 
 /// The arguments of `cargo xtask tour`.
 #[derive(clap::Args)]
@@ -118,8 +118,8 @@ async fn serve(
 
     // This is never the engine of plain processes, whose nodes are the reader's own machine.
     let (click_sender, clicks) = mpsc::channel(1);
-    let picture = match Engine::connect().await {
-        Ok(engine) => Some(Picture::new(engine, &cluster, click_sender)),
+    let dashboard = match Engine::connect().await {
+        Ok(engine) => Some(Dashboard::new(engine, &cluster, click_sender)),
         Err(why) => {
             eprintln!("notice: without containers, the tour only shows the pages: {why:#}");
             None
@@ -132,12 +132,12 @@ async fn serve(
         board: board.subscribe(),
         requests: request_sender,
         cluster: cluster.clone(),
-        has_containers: picture.is_some(),
+        has_containers: dashboard.is_some(),
         allows_systemd,
     });
-    if let Some(picture) = &picture {
-        private = private.nest(PICTURE_PATH, picture.routes());
-        if let Err(why) = lab::remove_leftovers(&picture.engine, CLUSTER_PREFIX).await {
+    if let Some(dashboard) = &dashboard {
+        private = private.nest(DASHBOARD_PATH, dashboard.routes());
+        if let Err(why) = lab::remove_leftovers(&dashboard.engine, CLUSTER_PREFIX).await {
             eprintln!("warning: cannot remove the nodes of an earlier tour: {why:#}");
         }
     }
@@ -150,9 +150,10 @@ async fn serve(
     if !serving.no_open {
         server.open_browser();
     }
-    server.answer(routes::public().merge(server::files(PICTURE_PATH, &lab::view::FILES)), private);
+    server
+        .answer(routes::public().merge(server::files(DASHBOARD_PATH, &lab::view::FILES)), private);
 
-    let mut guide = Guide { book, board, picture, visit: None };
+    let mut guide = Guide { book, board, dashboard, visit: None };
     guide.follow(requests, clicks, &stop).await;
     if let Some(visit) = guide.visit {
         eprintln!("removing the nodes");
@@ -166,7 +167,7 @@ struct Guide {
     book: Arc<Book>,
     board: watch::Sender<Board>,
     /// `None` on a machine without containers.
-    picture: Option<Picture>,
+    dashboard: Option<Dashboard>,
     visit: Option<Visit>,
 }
 
@@ -211,7 +212,7 @@ impl Guide {
     }
 
     fn grant(&mut self, page: &str, wish: Wish) -> Result<(), Refusal> {
-        if self.picture.is_none() {
+        if self.dashboard.is_none() {
             return Err(Refusal::NoContainers);
         }
         let outline = self.book.outline(page).ok_or(Refusal::NotInTheBook)?;
@@ -223,9 +224,9 @@ impl Guide {
 
     fn carry_out(&mut self, effects: Vec<Effect>) {
         for effect in effects {
-            match (effect, &self.picture, &self.visit) {
-                (Effect::ReplaceNodes(outline), Some(picture), _) => {
-                    self.visit = Some(Visit::begin(outline, picture.clone(), self.visit.take()));
+            match (effect, &self.dashboard, &self.visit) {
+                (Effect::ReplaceNodes(outline), Some(dashboard), _) => {
+                    self.visit = Some(Visit::begin(outline, dashboard.clone(), self.visit.take()));
                 }
                 (Effect::Order(order), _, Some(visit)) => visit.order(order),
                 _ => {}

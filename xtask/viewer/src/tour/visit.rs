@@ -16,9 +16,9 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
 use super::board::News;
-use crate::picture::{Answer, Click, Narrator, Picture};
+use crate::dashboard::{Answer, Click, Dashboard, Narrator};
 
-/// A handle for the task that talks to the worker, and follows its nodes for the picture.
+/// A handle for the task that talks to the worker, and follows its nodes for the dashboard.
 pub(super) struct Visit {
     inputs: UnboundedSender<Input>,
     pub(super) news: UnboundedReceiver<News>,
@@ -33,7 +33,7 @@ enum Input {
 
 impl Visit {
     /// Starts the nodes of a page, as soon as those of the `previous` visit are removed.
-    pub(super) fn begin(outline: Outline, picture: Picture, previous: Option<Visit>) -> Visit {
+    pub(super) fn begin(outline: Outline, dashboard: Dashboard, previous: Option<Visit>) -> Visit {
         let (inputs, input_receiver) = mpsc::unbounded_channel();
         let (news_sender, news) = mpsc::unbounded_channel();
         let task = tokio::spawn(async move {
@@ -43,12 +43,12 @@ impl Visit {
                 answer: None,
                 editors: VecDeque::new(),
             };
-            if let Err(why) = relay.run(outline, &picture, previous).await {
+            if let Err(why) = relay.run(outline, &dashboard, previous).await {
                 relay.tell(News::Progress(format!("error: {why:#}")));
             }
             relay.tell(News::WorkerEnded);
             // A worker that was killed has not removed its nodes.
-            lab::remove_cluster(&picture.engine, &picture.cluster).await
+            lab::remove_cluster(&dashboard.engine, &dashboard.cluster).await
         });
         Visit { inputs, news, task }
     }
@@ -76,7 +76,7 @@ impl Visit {
 struct Relay {
     inputs: UnboundedReceiver<Input>,
     news: UnboundedSender<News>,
-    /// Waits for the result of a button of the picture.
+    /// Waits for the result of a button of the dashboard.
     answer: Option<Answer>,
     /// Wait for their files, the oldest first.
     editors: VecDeque<oneshot::Sender<Opened>>,
@@ -86,7 +86,7 @@ impl Relay {
     async fn run(
         &mut self,
         Outline { path, digest, .. }: Outline,
-        picture: &Picture,
+        dashboard: &Dashboard,
         previous: Option<Visit>,
     ) -> anyhow::Result<()> {
         if let Some(previous) = previous {
@@ -97,10 +97,10 @@ impl Relay {
             return Ok(());
         }
 
-        let mut narrator = picture.follow().await;
-        self.tell(News::PictureBegun);
+        let mut narrator = dashboard.follow().await;
+        self.tell(News::DashboardBegun);
         let mut worker = Worker::start()?;
-        worker.send(&Assignment { path, digest, cluster: picture.cluster.clone() }).await;
+        worker.send(&Assignment { path, digest, cluster: dashboard.cluster.clone() }).await;
         self.exchange(&mut worker, &mut narrator).await;
 
         let Worker { mut process, socket, mut output } = worker;

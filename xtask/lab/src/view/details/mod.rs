@@ -31,7 +31,7 @@ ask collect collect explain --json "$@"
 ask exports exports list --json "$@"
 "#;
 
-/// Reads the details of the node that the picture calls `host`. If a part is not available, the
+/// Reads the details of the node that the dashboard calls `host`. If a part is not available, the
 /// result says why. `host` is only compared with the names of the nodes, and reaches no command.
 pub async fn details(engine: &Engine, cluster: &str, host: &str) -> Details {
     let Ok(Ok(all)) = timeout(TIME_LIMIT, find::all(engine)).await else {

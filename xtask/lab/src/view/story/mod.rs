@@ -2,14 +2,14 @@
 //!
 //! Observations that follow each other closely are a burst. `causes` sorts a burst into groups, one
 //! for each cause. `world` applies a group and returns the news, and `words` makes a sentence of
-//! them. `picture` describes the world as keys and values; a step has those that have changed.
+//! them. `entries` describes the world as keys and values; a step has those that have changed.
 //! `exports` knows what is in the store, and why a host collects.
 //! A snapshot of a real cluster is complete, so it waits for no burst. `store` finds its news.
 
 mod buttons;
 mod causes;
+mod entries;
 mod exports;
-mod picture;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -33,10 +33,10 @@ const SILENCE: u64 = 300;
 /// the rest of their burst.
 const LATENESS: u64 = 1_000;
 
-/// Keys and their values.
-type Picture = BTreeMap<String, Value>;
+/// The keys and values that the dashboard draws, such as `host/h1` with its role.
+type DashboardEntries = BTreeMap<String, Value>;
 
-/// One change of the picture.
+/// One change of the dashboard.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Step {
     /// The number of the step, from 1.
@@ -49,13 +49,13 @@ pub struct Step {
     /// What has happened. A step without a sentence only completes the step before it.
     pub say: String,
     /// The keys that have changed. Null removes a key.
-    pub set: Picture,
+    pub set: DashboardEntries,
     /// What travels between the hosts and the store.
     pub go: Vec<Travel>,
     /// The hosts that the step concerns. The page reads their details again.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub about: Vec<String>,
-    /// Whether the step sets the whole picture, so that earlier steps do not count.
+    /// Whether the step sets the whole dashboard, so that earlier steps do not count.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub whole: bool,
 }
@@ -78,7 +78,7 @@ pub struct Story {
     /// The number and the time of the last step.
     last: (u64, u64),
     /// The sum of all steps: the resources by host, and everything else under the empty name.
-    shown: BTreeMap<String, Picture>,
+    shown: BTreeMap<String, DashboardEntries>,
 }
 
 impl Story {
@@ -156,7 +156,7 @@ impl Story {
 
     /// Describes what every run of the same commands ends with: roles, deploys and failures.
     pub fn outcome(&self) -> Vec<String> {
-        picture::outcome(&self.world)
+        entries::outcome(&self.world)
     }
 
     /// Whether nothing is known to be under way, such as an election or a rollback.
@@ -209,15 +209,15 @@ impl Story {
         Some(step)
     }
 
-    /// Gives a step its number, its time, and the changes of the picture. Only the resources of
+    /// Gives a step its number, its time, and the changes of the dashboard. Only the resources of
     /// `hosts` can have changed.
     fn complete(&mut self, step: Step, t: u64, hosts: &BTreeSet<String>) -> Step {
         let hosts = hosts.iter().filter(|host| !host.is_empty());
         let about =
             if self.world.is_real() { Vec::new() } else { hosts.clone().cloned().collect() };
-        let resources = hosts.map(|host| (host.as_str(), picture::resources(&self.world, host)));
-        let mut set = Picture::new();
-        for (part, new) in resources.chain([("", picture::cluster(&self.world, self.has_buttons))])
+        let resources = hosts.map(|host| (host.as_str(), entries::resources(&self.world, host)));
+        let mut set = DashboardEntries::new();
+        for (part, new) in resources.chain([("", entries::cluster(&self.world, self.has_buttons))])
         {
             let old = self.shown.entry(part.to_owned()).or_default();
             let removed = old.keys().filter(|key| !new.contains_key(*key));

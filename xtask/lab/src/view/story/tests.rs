@@ -1,4 +1,4 @@
-//! Tests the sentences and the picture with made-up and with stored observations.
+//! Tests the sentences and the dashboard with made-up and with stored observations.
 
 use proptest::prelude::*;
 use serde_json::json;
@@ -43,8 +43,8 @@ fn sentences(later: impl IntoIterator<Item = Observation>) -> Vec<String> {
     tell(later).1.into_iter().skip(1).map(|step| step.say).filter(|say| !say.is_empty()).collect()
 }
 
-fn sum(steps: &[Step]) -> Picture {
-    let mut sum: Picture = steps.iter().flat_map(|step| step.set.clone()).collect();
+fn sum(steps: &[Step]) -> DashboardEntries {
+    let mut sum: DashboardEntries = steps.iter().flat_map(|step| step.set.clone()).collect();
     sum.retain(|_, value| !value.is_null());
     sum
 }
@@ -184,9 +184,9 @@ fn failure_outlasts_an_older_status_and_the_rollback() {
         status(101, "h2", "h1", json!([{"id": "exec[a]", "state": "ok"}])),
         event(102, "h2", "resource failed exec[a] deploy"),
     ];
-    let picture = sum(&tell(failure.clone()).1);
-    assert_eq!(picture["resource/h2/exec[a]"], json!({"state": "failed", "error": "why"}));
-    assert_eq!(picture["runs/h2"]["id"], 2);
+    let entries = sum(&tell(failure.clone()).1);
+    assert_eq!(entries["resource/h2/exec[a]"], json!({"state": "failed", "error": "why"}));
+    assert_eq!(entries["runs/h2"]["id"], 2);
     let rollback = [event(200, "h2", "deploy rolled-back 2"), event(201, "h2", "deploy applied 1")];
     let (_, steps) = tell(failure.into_iter().chain(rollback));
     assert_eq!(sum(&steps)["deploy/2"]["error"], "exec[a] on h2: why");
@@ -335,11 +335,11 @@ fn new_leader_restarts_the_clocks() {
         greetings(101, &["h1", "h2"]),
         event(3_000, "h2", "election elected 2"),
     ]);
-    let picture = sum(&steps);
-    assert_eq!(picture["export/h1/value[a]"]["expires"], 13_000);
-    assert_eq!(picture["export/h2/value[a]"]["expires"], Value::Null);
-    assert_eq!(picture["host/h1"]["isolated"], true);
-    assert_eq!(picture["host/h2"]["isolated"], Value::Null);
+    let entries = sum(&steps);
+    assert_eq!(entries["export/h1/value[a]"]["expires"], 13_000);
+    assert_eq!(entries["export/h2/value[a]"]["expires"], Value::Null);
+    assert_eq!(entries["host/h1"]["isolated"], true);
+    assert_eq!(entries["host/h2"]["isolated"], Value::Null);
 }
 
 #[test]
@@ -387,11 +387,11 @@ fn picture_has_200_resources_of_a_host_and_failed_ones_first() {
     let late = event(5_000, "h1", "resource failed file[5000] drift");
     let (_, steps) = tell(changes.chain([status(200, "h1", "h1", json!(all)), late]));
     assert_eq!(steps[1].say, "h1 applies 10000 resources.");
-    let picture = sum(&steps);
-    assert_eq!(picture.keys().filter(|key| key.starts_with("resource/")).count(), 200);
-    assert_eq!(picture["host/h1"]["more"], 9_800);
+    let entries = sum(&steps);
+    assert_eq!(entries.keys().filter(|key| key.starts_with("resource/")).count(), 200);
+    assert_eq!(entries["host/h1"]["more"], 9_800);
     for id in ["file[9999]", "file[5000]"] {
-        assert_eq!(picture[&format!("resource/h1/{id}")]["state"], "failed");
+        assert_eq!(entries[&format!("resource/h1/{id}")]["state"], "failed");
     }
 }
 
@@ -523,8 +523,8 @@ proptest! {
     #[test]
     fn steps_add_up_to_the_world(later in prop::collection::vec(any_observation(), 0..40)) {
         let (story, steps) = tell(later);
-        let mut whole = picture::cluster(&story.world, false);
-        whole.extend(story.world.hosts.keys().flat_map(|it| picture::resources(&story.world, it)));
+        let mut whole = entries::cluster(&story.world, false);
+        whole.extend(story.world.hosts.keys().flat_map(|it| entries::resources(&story.world, it)));
         prop_assert_eq!(sum(&steps), whole);
         prop_assert!(steps.windows(2).all(|it| it[0].n + 1 == it[1].n && it[0].t <= it[1].t));
     }

@@ -1,5 +1,5 @@
 //! The sentences of the steps, and the labels of what travels. A sentence is complete without the
-//! picture.
+//! dashboard.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -14,7 +14,7 @@ use crate::view::observation::{
 };
 use quorate_protocol::snapshot::{Contact, ExportReport};
 
-/// How many deploys the picture has.
+/// How many deploys the dashboard has.
 pub(super) const DEPLOYS_MAX: usize = 5;
 /// More steps of one deploy are not shown. A test cluster has no more nodes.
 const STEPS_MAX: u32 = 31;
@@ -525,7 +525,7 @@ impl World {
         absent.map(|(name, _)| name.clone()).filter(|name| !has_run(name)).collect()
     }
 
-    /// `None` if the deploy is too old for the picture.
+    /// `None` if the deploy is too old for the dashboard.
     fn deploy_entry(&mut self, id: u64) -> Option<&mut Deploy> {
         self.deploys.entry(id).or_default();
         if self.deploys.len() > DEPLOYS_MAX {
@@ -693,7 +693,7 @@ impl Host {
         self.status.resources.iter().filter(|(_, it)| it.state == State::Failed).map(|(id, _)| id)
     }
 
-    /// Sets a resource. If the picture is full, only a failure gets a place.
+    /// Sets a resource. If the dashboard is full, only a failure gets a place.
     fn put(&mut self, id: &str, mut new: Resource) {
         let resources = &mut self.status.resources;
         if let Some(old) = resources.remove(id) {

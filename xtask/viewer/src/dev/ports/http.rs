@@ -1,6 +1,6 @@
 //! Passes the HTTP requests of a connection on to a service, and keeps its redirects on the links.
 //!
-//! Each request must have the `Host` and `Origin` that the picture demands. So a foreign page
+//! Each request must have the `Host` and `Origin` that the dashboard demands. So a foreign page
 //! cannot read a service by pointing its own name at this machine. The allowed names are
 //! 127.0.0.1, `localhost`, and those like `shop.localhost`. TLS passes unchanged and unchecked.
 

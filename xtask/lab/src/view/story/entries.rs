@@ -3,21 +3,21 @@
 use serde_json::{Value, json};
 
 use super::world::{Deploy, Host, World, sorted};
-use super::{Picture, buttons};
+use super::{DashboardEntries, buttons};
 use crate::view::collected::{FILES_MAX, FileExcerpt};
 use crate::view::observation::{Banner, Power, Role, VERSION, plain};
 
-/// A longer banner would push the picture far down. The terminal has all of it.
+/// A longer banner would push the dashboard far down. The terminal has all of it.
 const BANNER_LINES_MAX: usize = 40;
 
 /// Everything except the resources.
-pub(super) fn cluster(world: &World, has_buttons: bool) -> Picture {
-    let mut picture = Picture::new();
+pub(super) fn cluster(world: &World, has_buttons: bool) -> DashboardEntries {
+    let mut entries = DashboardEntries::new();
     let mut put = |key: String, mut value: Value| {
         if let Some(fields) = value.as_object_mut() {
             fields.retain(|_, field| ![Value::Null, json!(false), json!([])].contains(field));
         }
-        picture.insert(key, value);
+        entries.insert(key, value);
     };
     let is_foreign = !world.settings.foreign.is_empty() && !world.has_store();
     for (name, host) in &world.hosts {
@@ -107,7 +107,7 @@ pub(super) fn cluster(world: &World, has_buttons: bool) -> Picture {
             "buttons": has_buttons.then(|| buttons::of_cluster(world)),
         }),
     );
-    picture
+    entries
 }
 
 /// The part that a host plays in the user's system.
@@ -154,7 +154,7 @@ fn files(host: &Host) -> Vec<FileExcerpt> {
 }
 
 /// The resources of one host.
-pub(super) fn resources(world: &World, host: &str) -> Picture {
+pub(super) fn resources(world: &World, host: &str) -> DashboardEntries {
     let resources = world.hosts.get(host).into_iter().flat_map(|it| &it.status.resources);
     resources.map(|(id, resource)| (format!("resource/{host}/{id}"), json!(resource))).collect()
 }

@@ -1,6 +1,6 @@
-//! The live picture of a cluster: follows it, and answers the requests of its page.
+//! The live dashboard of a cluster: follows it, and answers the requests of its page.
 //!
-//! A [`Picture`] follows test nodes through their engine. [`of_source`] takes any other source.
+//! A [`Dashboard`] follows test nodes through their engine. [`of_source`] takes any other source.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,8 +39,8 @@ pub(crate) struct DetailsRequest {
     pub(crate) answer: oneshot::Sender<Details>,
 }
 
-/// A picture without buttons. Returns the routes that need the token. If the observations end, the
-/// page shows a lost connection.
+/// A dashboard without buttons. Returns the routes that need the token. If the observations end,
+/// the page shows a lost connection.
 pub(crate) fn of_source(
     observations: mpsc::Receiver<Observation>,
     requests: mpsc::Sender<DetailsRequest>,
@@ -54,16 +54,16 @@ pub(crate) fn of_source(
 
 /// A cluster of test nodes, and the steps that its page has to show.
 #[derive(Clone)]
-pub(crate) struct Picture {
+pub(crate) struct Dashboard {
     pub(crate) engine: Engine,
     pub(crate) cluster: String,
     history: watch::Sender<History>,
     clicks: mpsc::Sender<Click>,
 }
 
-impl Picture {
-    pub(crate) fn new(engine: Engine, cluster: &str, clicks: mpsc::Sender<Click>) -> Picture {
-        Picture { engine, cluster: cluster.to_owned(), history: watch::Sender::default(), clicks }
+impl Dashboard {
+    pub(crate) fn new(engine: Engine, cluster: &str, clicks: mpsc::Sender<Click>) -> Dashboard {
+        Dashboard { engine, cluster: cluster.to_owned(), history: watch::Sender::default(), clicks }
     }
 
     /// The routes that need the token.
@@ -112,7 +112,7 @@ impl Source {
     }
 }
 
-/// Adds what happens in a cluster to the history of its picture.
+/// Adds what happens in a cluster to the history of its dashboard.
 pub(crate) struct Narrator {
     source: Source,
     story: Story,
@@ -186,13 +186,13 @@ async fn steps(
 }
 
 /// Sends the log of a host, its exports, and why it collects what it does.
-async fn host(State(picture): State<Arc<Picture>>, Path(name): Path<String>) -> Response {
-    server::json(&lab::view::details(&picture.engine, &picture.cluster, &name).await)
+async fn host(State(dashboard): State<Arc<Dashboard>>, Path(name): Path<String>) -> Response {
+    server::json(&lab::view::details(&dashboard.engine, &dashboard.cluster, &name).await)
 }
 
 /// Sends the address at which this machine reaches the web server of h1, or null.
-async fn web_address(State(picture): State<Arc<Picture>>) -> Response {
-    server::json(&lab::cluster::web_address(&picture.engine, &picture.cluster).await)
+async fn web_address(State(dashboard): State<Arc<Dashboard>>) -> Response {
+    server::json(&lab::cluster::web_address(&dashboard.engine, &dashboard.cluster).await)
 }
 
 /// Passes a request for details on to the source. The page adds `?click` after a click.
@@ -211,11 +211,11 @@ async fn request_details(
 }
 
 /// Runs the command of a button. The answer is empty, or says why the command has failed.
-async fn act(State(picture): State<Arc<Picture>>, body: String) -> Response {
+async fn act(State(dashboard): State<Arc<Dashboard>>, body: String) -> Response {
     let request: Value = serde_json::from_str(&body).unwrap_or_default();
     let [word, node] = ["word", "node"].map(|key| request[key].as_str().unwrap_or_default().into());
     let (answer, message) = oneshot::channel();
-    drop(picture.clicks.send(Click { word, node, answer }).await);
+    drop(dashboard.clicks.send(Click { word, node, answer }).await);
     let message = message.await.unwrap_or(Err("The command was cancelled."));
     message.map_err(|why| (StatusCode::CONFLICT, why)).into_response()
 }
