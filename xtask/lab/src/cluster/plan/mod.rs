@@ -111,11 +111,10 @@ impl Listed {
     /// The number of voters that the cluster was created with. Call this only on the result of
     /// [`Listed::of`].
     pub fn voters(&self) -> usize {
-        let said = self.networks.first().and_then(|n| n.labels.get(labels::VOTERS)?.parse().ok());
-        let marked = |c: &&Container| labels::get(&c.labels, labels::ROLE) == "voter";
-        // Count the voter containers if the network has no `VOTERS` label. Older versions of the
-        // toolkit did not set that label.
-        said.unwrap_or_else(|| self.containers.iter().filter(marked).count())
+        // The marker has a copy of the network's labels, and survives `docker network prune`.
+        let on_network = self.networks.first().map(|network| &network.labels);
+        let recorded = on_network.or_else(|| Some(&self.marker()?.labels));
+        recorded.and_then(|recorded| recorded.get(labels::VOTERS)?.parse().ok()).unwrap_or(0)
     }
 
     /// Whether the nodes may change their network. Call this only on the result of [`Listed::of`].
