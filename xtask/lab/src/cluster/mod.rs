@@ -432,7 +432,7 @@ async fn bring_up(
     let lock = lock::lock(&global.name)?;
     let mut image = image::prepare(engine, &up.given(), up.shape.debian().as_ref(), ui).await?;
     let mut wanted = up.wanted(&global.name, (&image.tag, &image.key));
-    let mut listed = nodes::up::sweep(engine, &wanted.cluster).await?;
+    let mut listed = nodes::up::clean_up_and_list(engine, &wanted.cluster).await?;
     let asked_voters = wanted.voters;
     if !up.recreate {
         wanted.keep_fewer_voters_of(&listed);
@@ -519,7 +519,7 @@ async fn await_quorum(
         parts.extend(view.fault_advice());
         return Err(Exit::error(Exit::FAILED, parts.join(": ")));
     }
-    nodes::up::wait_for(engine, wanted, manner, (stop, ui)).await?;
+    nodes::up::wait_for_goal(engine, wanted, manner, stop, ui).await?;
     Ok(status::look::view(engine, &wanted.cluster, &ours).await)
 }
 

@@ -213,7 +213,14 @@ impl Lab {
         // To wait for the whole cluster would fail if another node is off.
         let options = UpOptions { wait: None, ..up_options(&spec) };
         let _lock = lock::lock(self.name())?;
-        undisturbed(up::add(&self.engine, &wanted, &options, &[number], (&ENDING.1, &progress())))?;
+        undisturbed(up::add_nodes(
+            &self.engine,
+            &wanted,
+            &options,
+            &[number],
+            &ENDING.1,
+            &progress(),
+        ))?;
 
         *self.roster() = roster;
         self.wait_for_systemd(&[name.to_owned()])?;

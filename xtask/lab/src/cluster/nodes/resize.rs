@@ -143,7 +143,7 @@ pub(crate) async fn add(
         files: BTreeMap::new(),
         logs: None,
     };
-    up::add(engine, &wanted, &manner, &numbers, (stop, ui)).await?;
+    up::add_nodes(engine, &wanted, &manner, &numbers, stop, ui).await?;
     hosts.iter().for_each(|host| ui.line("added", host));
     // Ask one of the old nodes, because the agents of new nodes may not answer yet.
     let nodes = ours.nodes();
@@ -303,7 +303,7 @@ pub(crate) async fn remove(
             files: BTreeMap::new(),
             logs: None,
         };
-        up::wait_for(engine, &wanted, &manner, (stop, ui)).await?;
+        up::wait_for_goal(engine, &wanted, &manner, stop, ui).await?;
     }
     Ok(ExitCode::SUCCESS)
 }

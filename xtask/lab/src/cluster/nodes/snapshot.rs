@@ -96,7 +96,7 @@ pub(crate) async fn restore(
         let next = "Use a file written by `cargo xtask cluster snapshot save`.";
         Exit::error(Exit::FAILED, format!("{text}. {next}"))
     })?;
-    let listed = up::sweep(engine, &wanted.cluster).await?;
+    let listed = up::clean_up_and_list(engine, &wanted.cluster).await?;
     let cluster = &wanted.cluster;
     if !listed.of(cluster).is_empty() {
         let text = format!(
@@ -157,7 +157,7 @@ async fn begin(
     match wanted.nodes {
         // A one-node cluster needs an explicit wait. Its only node already exists, so the call to
         // `up` above had nothing to create and returned without waiting.
-        1 => up::wait_for(engine, wanted, &manner, (stop, ui)).await,
+        1 => up::wait_for_goal(engine, wanted, &manner, stop, ui).await,
         _ => Ok(()),
     }
 }
