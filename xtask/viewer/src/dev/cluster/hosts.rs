@@ -11,6 +11,7 @@ use serde_json::Value;
 use tokio::task::JoinSet;
 
 use super::Cluster;
+use super::packages::send_archive;
 use crate::dev::inbox::Inbox;
 use crate::dev::leftovers::{ResourceEvent, Traces};
 use crate::dev::node::Node;
@@ -100,7 +101,7 @@ impl Cluster {
         }
 
         // The quorum may not be able to spare a working host before a broken one has gone.
-        let connected = self.connected();
+        let connected = self.connected_hosts();
         let mut leaving = self.lab.nodes();
         leaving.retain(|name| !plan.hosts.contains_key(name) || rebuilds.contains(name));
         leaving.sort_by_key(|name| connected.contains(name));
@@ -122,7 +123,7 @@ impl Cluster {
     /// Whether no other host could keep the store while this one is rebuilt.
     fn is_alone(&self, name: &str) -> bool {
         let find_other = || {
-            let other = self.connected().into_iter().find(|other| other != name);
+            let other = self.connected_hosts().into_iter().find(|other| other != name);
             other.context("no other host is connected")
         };
         self.hosts.len() == 1 || outlast_election(find_other).is_err()
@@ -166,7 +167,7 @@ impl Cluster {
     }
 
     fn add(&mut self, name: &str, screen: &mut Screen) -> anyhow::Result<()> {
-        let joined = self.through_any(None, |cluster, seed| {
+        let joined = self.try_each_seed(None, |cluster, seed| {
             screen.begin(&format!("Starting {name}"));
             let _spinner = screen.ui.phase("joining", 0);
             cluster.join(name, seed)
@@ -201,12 +202,14 @@ impl Cluster {
     }
 
     fn send_all_packages(&self, name: &str) -> anyhow::Result<()> {
-        self.archives.iter().try_for_each(|archive| super::send_archive(&self.lab, name, archive))
+        self.packages.archives.iter().try_for_each(|archive| send_archive(&self.lab, name, archive))
     }
 
     fn label(&mut self, name: &str, labels: &BTreeMap<String, String>) -> anyhow::Result<()> {
         if !labels.is_empty() {
-            self.through_any(None, |cluster, seed| trial::label(&cluster.lab, name, seed, labels))?;
+            self.try_each_seed(None, |cluster, seed| {
+                trial::label(&cluster.lab, name, seed, labels)
+            })?;
         }
         if let Some(host) = self.hosts.get_mut(name) {
             host.labels = Some(labels.clone());
@@ -239,7 +242,7 @@ impl Cluster {
     /// Returns `false` if the host has lost its vote, but its agent has not stopped.
     fn expel(&mut self, name: &str) -> anyhow::Result<bool> {
         outlast_election(|| {
-            self.through_any(Some(name), |cluster, seed| cluster.expel_through(seed, name))
+            self.try_each_seed(Some(name), |cluster, seed| cluster.expel_through(seed, name))
         })
     }
 
@@ -273,14 +276,14 @@ impl Cluster {
         for host in self.hosts.values_mut() {
             host.lacks_names = true;
         }
-        for name in self.connected() {
+        for name in self.connected_hosts() {
             // After a failure, `catch_up` tries again, and reports it.
-            drop(self.send_names(&name));
+            drop(self.send_missing_names(&name));
         }
     }
 
     /// Returns whether the host lacked any names.
-    pub(super) fn send_names(&mut self, name: &str) -> anyhow::Result<bool> {
+    pub(super) fn send_missing_names(&mut self, name: &str) -> anyhow::Result<bool> {
         let Some(host) = self.hosts.get_mut(name).filter(|host| host.lacks_names) else {
             return Ok(false);
         };
@@ -305,7 +308,7 @@ impl Cluster {
         tasks.spawn_on(self.forwarder.clone().forward(node.clone(), address), runtime);
         tasks.spawn_on(follow_agent(node, self.inbox.clone()), runtime);
 
-        let host = Host { archive_count: self.archives.len(), tasks, ..Host::default() };
+        let host = Host { archive_count: self.packages.archives.len(), tasks, ..Host::default() };
         self.hosts.insert(name.to_owned(), host);
         Ok(())
     }
