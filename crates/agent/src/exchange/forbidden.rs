@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::publisher::with_timeout;
+use super::store_timeout::with_timeout;
 use quorate_base::ident::HostName;
 use quorate_base::store::retry::Backoff;
 use quorate_base::store::{Compare, Op, Rejection, Store, StoreError, Txn};

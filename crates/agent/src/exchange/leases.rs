@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::publisher::with_timeout;
+use super::store_timeout::with_timeout;
 use quorate_base::ident::HostName;
 use quorate_base::store::{Compare, LeaseId, Op, Store, StoreError, Txn};
 use quorate_exchange::exports::records::keys;

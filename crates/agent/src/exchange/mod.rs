@@ -46,6 +46,7 @@ pub mod saved_exports;
 mod seal_keys;
 mod sealer;
 mod store_clock;
+mod store_timeout;
 mod tracker;
 mod trust;
 

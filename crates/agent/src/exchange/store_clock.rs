@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::publisher::with_timeout;
+use super::store_timeout::with_timeout;
 use quorate_base::store::{Store, StoreError};
 
 /// The pause between two requests, and the time that an answer counts for.
