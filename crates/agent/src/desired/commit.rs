@@ -1,6 +1,11 @@
-//! Works through the tasks: commits each candidate, and lists its effects in their order.
+//! Works through the tasks that new inputs have scheduled, and turns them into effects.
+//!
+//! A task that may change the graph asks [`super::prepare`] for a candidate. If there is one, this
+//! file *commits* it: the candidate becomes the active version, and the effects that follow are
+//! queued in the order in which the caller must carry them out. Otherwise the old graph keeps
+//! running.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,19 +21,22 @@ use quorate_kinds::names::PUPPET;
 use quorate_site::expand::OUTPUT;
 use quorate_template::CollectRule;
 
-/// How long a role without a result holds up the agent, to get its first answers. Nearly all take
-/// milliseconds, so no graph runs in which the role only waits.
+/// How long the agent waits for the first answers to the queries of a role that has no result yet.
+/// Nearly all answers take milliseconds, so the wait avoids a graph in which the role only waits.
 const FIRST_ANSWERS_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the old graph runs while a new version of a role waits for answers. The answers may
 /// need the new version's other roles, so the wait must end.
 const RELOAD_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Desired {
-    /// Returns the next thing to do. After each input, call this until it returns `None`.
+    /// Returns the next effect to carry out. After each input, call this until it returns `None`.
     pub fn next_effect(&mut self, now: Duration, engine: &Engine) -> Option<Effect> {
         self.inputs.now = now;
+
+        // A task starts only after all earlier effects, because those may bring new inputs.
         while self.effects.is_empty() {
             let Some(task) = self.tasks.pop_first() else {
+                // All work is done, so the next input may wait for first answers again.
                 self.inputs.answers_deadline = None;
                 break;
             };
@@ -45,6 +53,7 @@ impl Desired {
         self.effects.pop_front()
     }
 
+    /// Tries to replace the active version with the newest file or deploy.
     fn try_newest(&mut self) {
         let (Newest::Pending { source, .. } | Newest::Rejected { source, .. }) = &self.newest
         else {
@@ -57,41 +66,49 @@ impl Desired {
             Ok(candidate) => {
                 self.log(Message::Loading(candidate.version.source.program.name.clone()));
                 self.accept_newest();
+                // The candidate was just expanded with the current inputs.
                 self.tasks.remove(&Task::Expand);
                 self.commit(candidate);
                 self.effects.push_back(Effect::Accepted);
             }
+            // `set_site` schedules another attempt when the labels arrive.
             Err(Obstacle::NeedsLabels) => {}
             Err(Obstacle::NeedsFirstAnswers(asking)) => {
-                return self.await_answers(&asking, Task::TryNewest);
+                self.await_first_answers(&asking, Task::TryNewest);
+                return;
             }
             Err(Obstacle::WouldInterrupt(source)) => {
                 self.newest = Newest::Pending { source, deadline: Some(deadline) };
             }
             Err(Obstacle::Rejected { refused, graph }) => {
-                // A retry counts as a change only if it succeeds.
-                if let (Some(graph), Some(_)) = (graph, self.pending()) {
+                // Announce only the first attempt. A retry counts as a change only if it succeeds.
+                if let Some(graph) = graph
+                    && self.pending().is_some()
+                {
                     self.log(Message::Loading(graph));
                 }
-                self.log_once(&refused);
+                self.log_error_once(&refused);
                 self.effects.push_back(Effect::Rejected(refused.summary.clone()));
                 self.newest = Newest::Rejected { source, error: refused.summary };
             }
         }
-        self.follow_queries(None);
+        self.follow_current_queries();
     }
 
+    /// Records that the newest file or deploy is the active version.
     pub(super) fn accept_newest(&mut self) {
         self.newest = Newest::Active;
         self.logged_error = None;
         self.completeness.restart_wait();
     }
 
+    /// Expands or plans the active version again, with the current inputs.
     fn update_active(&mut self, task: Task) {
-        // A failed candidate has taken its expansion with it.
+        // A failed candidate was dropped together with its expansion, which must be repeated.
         let has_failed = self.failure.is_some();
-        let expands = self.source().site.is_some() && (task == Task::Expand || has_failed);
-        let change = if expands {
+        let is_site = self.source().site.is_some();
+        let needs_expansion = is_site && (task == Task::Expand || has_failed);
+        let change = if needs_expansion {
             Change::Values { needs_plan: has_failed, may_amend: !has_failed && self.is_whole() }
         } else if task == Task::Plan && !self.lacks_program() {
             Change::Exports
@@ -102,27 +119,34 @@ impl Desired {
         match prepare(&self.active, change, &self.inputs) {
             Ok(candidate) => self.commit(candidate),
             Err(Obstacle::NeedsLabels | Obstacle::WouldInterrupt(_)) => return,
-            Err(Obstacle::NeedsFirstAnswers(asking)) => return self.await_answers(&asking, task),
+            Err(Obstacle::NeedsFirstAnswers(asking)) => {
+                self.await_first_answers(&asking, task);
+                return;
+            }
             Err(Obstacle::Rejected { refused, .. }) => {
+                // Each new input causes a retry, so log only an error that has changed.
                 if self.failure.as_ref() != Some(&refused.summary) {
                     self.log(Message::Findings(refused.report));
                 }
                 self.failure = Some(refused.summary);
             }
         }
-        if expands {
-            self.follow_queries(None);
+        if needs_expansion {
+            self.follow_current_queries();
         }
     }
 
     /// Makes a candidate the active version. Nothing here can fail.
     fn commit(&mut self, Candidate { version, graph }: Candidate) {
-        let old = std::mem::replace(&mut self.active, version).source;
-        self.log(Message::Findings(self.source().findings_since(&old)));
-        if let (Some(spliced), None) = (&old.puppet, &self.source().puppet) {
-            // A compilation that waits for exports must end.
-            let none = Some(Exports::default());
-            self.effects.push_back(Effect::OfferToPuppet(spliced.worker().clone(), none));
+        let old_source = std::mem::replace(&mut self.active, version).source;
+        self.log(Message::Findings(self.source().findings_since(&old_source)));
+
+        // If the new version does not use Puppet, release a compilation that waits for exports.
+        if let Some(puppet) = &old_source.puppet
+            && self.source().puppet.is_none()
+        {
+            let no_exports = Some(Exports::default());
+            self.effects.push_back(Effect::OfferToPuppet(puppet.worker().clone(), no_exports));
         }
 
         match graph {
@@ -135,6 +159,7 @@ impl Desired {
         }
     }
 
+    /// Queues the effects of a graph in which only the fields of local resources have changed.
     fn run_amended(&mut self, Amendment { vertices, changes_exports }: Amendment) {
         self.active.planner.amend(vertices);
         if changes_exports {
@@ -150,17 +175,27 @@ impl Desired {
         }));
     }
 
+    /// Queues the effects of a newly planned graph.
     fn run_planned(&mut self, plan: Plan) {
-        let amended = plan.amendment.iter().map(|vertex| vertex.id.clone()).collect();
+        let amended_ids = plan.amendment.iter().map(|vertex| vertex.id.clone()).collect();
         let plan = self.active.planner.finish(plan);
-        let Plan { graph, is_whole, is_amended, messages, problems, notes, .. } = plan;
+
         self.failure = None;
-        self.active.omissions = Some(Omissions { messages, problems, prevents_purge: !is_whole });
-        self.effects.extend(notes.into_iter().map(Message::OmittedEdge).map(Effect::Log));
+        self.active.omissions = Some(Omissions {
+            messages: plan.messages,
+            problems: plan.problems,
+            prevents_purge: !plan.is_whole,
+        });
+        for note in plan.notes {
+            self.log(Message::OmittedEdge(note));
+        }
         self.tasks.remove(&Task::Plan);
         self.tasks.insert(Task::Review);
-        if !is_amended {
-            self.forget_old_outputs();
+
+        // An amended plan changes only collected resources, so the outputs, the rules and the
+        // exports of this host stay the same.
+        if !plan.is_amended {
+            self.forget_undeclared_outputs();
             self.subscribe(self.program().collect.clone());
             self.publish_after_run();
         }
@@ -168,87 +203,110 @@ impl Desired {
         self.completeness.observe(&self.inputs);
         self.check_wholeness();
 
-        // After a crash, the saved state must not be older than the files of this host.
-        if self.source().is_whole() {
-            self.active.planner.first_results().complete();
+        // Save before running. After a crash, the saved state must not be older than the files of
+        // this host.
+        let planner = &mut self.active.planner;
+        if self.active.source.is_whole() {
+            planner.first_results().complete();
         }
-        let results = self.active.planner.first_results().clone();
-        let collected = self.active.planner.collected();
-        let saves = self.memory.update(
+        let first_results = planner.first_results().clone();
+        let collected = planner.collected();
+        self.effects.extend(self.memory.update(
             plan.guards,
-            results,
+            first_results,
             plan.pending_removals,
             collected,
             &self.inputs,
-        );
-        self.effects.extend(saves);
+        ));
+
+        let withdrawn = collected.iter().filter(|resource| resource.gone);
         self.effects.push_back(Effect::Run(Run {
-            graph,
+            graph: plan.graph,
             rules: plan.rules,
-            only_collected: is_amended.then_some(amended),
-            removals: collected.iter().filter(|it| it.gone).map(|it| it.id.clone()).collect(),
-            may_change_paths: !is_amended,
+            only_collected: plan.is_amended.then_some(amended_ids),
+            removals: withdrawn.map(|resource| resource.id.clone()).collect(),
+            may_change_paths: !plan.is_amended,
             may_change_exports: true,
         }));
     }
 
-    fn forget_old_outputs(&mut self) {
+    /// Drops the values of the outputs that have left the program.
+    fn forget_undeclared_outputs(&mut self) {
         let outputs = &mut self.inputs.outputs;
-        if !outputs.is_empty() {
-            let declared = self.active.source.program.resources.iter().map(|spec| &spec.id);
-            let declared = declared.filter(|id| id.kind() == OUTPUT);
-            *outputs =
-                declared.filter_map(|id| outputs.remove_entry(id)).collect::<BTreeMap<_, _>>();
-            self.inputs.private_outputs.retain(|id| outputs.contains_key(id));
+        if outputs.is_empty() {
+            return;
         }
+        let resources = self.active.source.program.resources.iter().map(|spec| &spec.id);
+        let declared = resources.filter(|id| id.kind() == OUTPUT);
+        *outputs = declared.filter_map(|id| outputs.remove_entry(id)).collect();
+        self.inputs.private_outputs.retain(|id| outputs.contains_key(id));
     }
 
-    /// Without the collected exports, the first catalog after a restart would empty a balancer.
+    /// Gives Puppet's compiler the collected exports, or makes it wait for them. Without them, the
+    /// first catalog after a restart would remove all backends from a load balancer.
     fn offer_exports_to_puppet(&mut self) {
-        let Some(spliced) = &self.active.source.puppet else { return };
+        let Some(puppet) = &self.active.source.puppet else { return };
         let planner = &self.active.planner;
-        let count = planner.collected().iter().filter(|it| it.id.kind() == PUPPET).count();
-        let are_enough = count >= catalog::expected(&spliced.result)
-            && !planner.is_waiting()
-            && self.inputs.site.policy.judge().is_ok();
-        let are_known = !planner.is_unread() && (are_enough || spliced.catalog.is_some());
-        let exports = (are_known || !catalog::collects(&spliced.result))
-            .then(|| exports_for(&self.inputs.me.host, planner.collected()));
-        self.effects.push_back(Effect::OfferToPuppet(spliced.worker().clone(), exports));
+        let collected = planner.collected();
+
+        let count = collected.iter().filter(|resource| resource.id.kind() == PUPPET).count();
+        let has_expected = count >= catalog::expected(&puppet.result) && !planner.is_waiting();
+        let are_enough = has_expected && self.inputs.site.policy.judge().is_ok();
+        // Only the first catalog waits until there are enough exports.
+        let are_known = !planner.is_unread() && (are_enough || puppet.catalog.is_some());
+
+        let exports = if are_known || !catalog::collects(&puppet.result) {
+            Some(exports_for(&self.inputs.me.host, collected))
+        } else {
+            None
+        };
+        self.effects.push_back(Effect::OfferToPuppet(puppet.worker().clone(), exports));
     }
 
-    fn await_answers(&mut self, asking: &ParsedFile, task: Task) {
-        self.follow_queries(Some(asking));
+    /// Starts the queries of the site `asking`, and repeats `task` once they have been answered.
+    fn await_first_answers(&mut self, asking: &ParsedFile, task: Task) {
+        // The candidate may still fail, so no query of the active version stops.
+        let old_kinds = self.inputs.listed_kinds();
+        self.inputs.queries.extend(asking.queries());
+        let mut rules = self.program().collect.clone();
+        rules.extend_from_slice(&asking.program.collect);
+        self.announce_queries(&old_kinds, rules);
+
+        // Answers can lead to further queries. All those rounds share one deadline.
         let timeout = self.inputs.now + FIRST_ANSWERS_TIMEOUT;
         let deadline = *self.inputs.answers_deadline.get_or_insert(timeout);
         self.effects.push_back(Effect::AwaitAnswers(deadline));
         self.tasks.insert(task);
     }
 
-    /// Follows the queries of the active and the pending version. While a site is `asking` for its
-    /// first answers, no query ends.
-    pub(super) fn follow_queries(&mut self, asking: Option<&ParsedFile>) {
-        let listed = self.inputs.listed_kinds();
-        let mut rules = self.program().collect.clone();
-        if let Some(asking) = asking {
-            self.inputs.queries.extend(asking.queries());
-            rules.extend_from_slice(&asking.program.collect);
-        } else {
-            let mut queries = self.source().queries();
-            queries.extend(self.pending().into_iter().flat_map(|source| source.queries()));
-            if self.inputs.answers.keys().any(|query| !queries.contains_key(query)) {
-                let answers = Arc::make_mut(&mut self.inputs.answers);
-                answers.retain(|query, _| queries.contains_key(query));
-            }
-            self.inputs.queries = queries;
+    /// Follows exactly the queries of the active and the pending version.
+    pub(super) fn follow_current_queries(&mut self) {
+        let mut queries = self.source().queries();
+        if let Some(pending) = self.pending() {
+            queries.extend(pending.queries());
         }
 
+        // Check first, because `make_mut` copies the answers if they are shared.
+        if self.inputs.answers.keys().any(|query| !queries.contains_key(query)) {
+            let answers = Arc::make_mut(&mut self.inputs.answers);
+            answers.retain(|query, _| queries.contains_key(query));
+        }
+
+        let old_kinds = self.inputs.listed_kinds();
+        self.inputs.queries = queries;
+        self.announce_queries(&old_kinds, self.program().collect.clone());
+    }
+
+    /// Tells the caller which queries to follow. A query can list the exports of a kind, so the
+    /// subscription changes too if the listed kinds differ from `old_kinds`.
+    fn announce_queries(&mut self, old_kinds: &[&str], rules: Vec<CollectRule>) {
         self.effects.push_back(Effect::Ask(self.inputs.queries.clone()));
-        if self.inputs.listed_kinds() != listed {
+        if self.inputs.listed_kinds() != old_kinds {
             self.subscribe(rules);
         }
     }
 
+    /// Follows the exports that these rules and the queries need.
     pub(super) fn subscribe(&mut self, rules: Vec<CollectRule>) {
         let interest = self.inputs.interest(rules);
         if self.interest.as_ref() != Some(&interest) {
@@ -261,8 +319,8 @@ impl Desired {
         self.effects.push_back(Effect::Log(message));
     }
 
-    /// Returns false if the error is in the log already.
-    pub(super) fn log_once(&mut self, refused: &FileRefused) -> bool {
+    /// Logs an error, unless it was the last one logged. Returns whether it was new.
+    pub(super) fn log_error_once(&mut self, refused: &FileRefused) -> bool {
         let is_new = self.logged_error.as_ref() != Some(&refused.summary);
         if is_new {
             self.logged_error = Some(refused.summary.clone());

@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use super::prepare::{Inputs, Omissions};
+use super::inputs::Inputs;
+use super::prepare::Omissions;
 use super::{Desired, Effect, Message, Report};
 use crate::exchange::ComingChange;
 use crate::exchange::operator_settings::depends_on_labels;

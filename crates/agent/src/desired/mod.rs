@@ -1,12 +1,17 @@
 //! Decides which version of the site runs, with which exports. This folder is pure.
 //!
-//! The methods here only note a new input. [`Desired::next_effect`] then prepares a candidate,
-//! commits it, and returns what the caller must do. The event loop carries these effects out on the
-//! machine, and the simulation on its own disks and store.
+//! A *source* is a parsed graph file or deploy. It is *expanded* with this host's labels and facts
+//! into a *program*, which is then *planned* with the exports of other hosts into a *graph*.
+//!
+//! The methods in this file only record a new input, and schedule the [`Task`]s that it causes.
+//! [`Desired::next_effect`] works through those tasks: it prepares a candidate (`prepare.rs`),
+//! commits it (`commit.rs`), and returns the [`Effect`]s that the caller must carry out. The event
+//! loop does that on the machine, and the simulation on its own disks and store.
 
 mod commit;
 mod completeness;
 mod effect;
+mod inputs;
 mod memory;
 mod prepare;
 mod publication;
@@ -21,9 +26,9 @@ use std::time::Duration;
 use self::completeness::Completeness;
 pub use self::completeness::ExchangeWait;
 pub use self::effect::{Effect, Message, Run};
+pub use self::inputs::{Inputs, Options};
 pub use self::memory::{Memory, StateFile};
 use self::prepare::Version;
-pub use self::prepare::{Inputs, Options};
 use self::publication::Publication;
 use self::withdrawals::Withdrawals;
 use super::exchange::operator_settings::depends_on_labels;
@@ -45,6 +50,7 @@ use quorate_site::expand::mcl::Answers;
 /// The desired state of one host. Its times count from the start of the agent.
 pub struct Desired {
     inputs: Inputs,
+    /// The version that runs.
     active: Version,
     /// Why the active version has no graph for the present inputs.
     failure: Option<String>,
@@ -55,38 +61,40 @@ pub struct Desired {
     interest: Option<Interest>,
     completeness: Completeness,
     report: Report,
+    /// The state that survives a restart.
     memory: Memory,
     publication: Publication,
     withdrawals: Withdrawals,
+    /// The work to do. As a set, it does each task once, however many inputs have caused it.
     tasks: BTreeSet<Task>,
+    /// The effects that the caller has not taken yet.
     effects: VecDeque<Effect>,
 }
 
 /// The state of the newest file or deploy.
 enum Newest {
+    /// It is the active version.
     Active,
     /// It is about to be tried, or waits for the labels, or until `deadline` for live values.
-    Pending {
-        source: Arc<ParsedFile>,
-        deadline: Option<Duration>,
-    },
+    Pending { source: Arc<ParsedFile>, deadline: Option<Duration> },
     /// It has no graph on this host, but may have one with other labels, facts or exports.
-    Rejected {
-        source: Arc<ParsedFile>,
-        error: String,
-    },
-    Unreadable {
-        error: String,
-    },
+    Rejected { source: Arc<ParsedFile>, error: String },
+    /// It cannot be parsed.
+    Unreadable { error: String },
 }
 
 /// The work that new inputs cause, in the order in which it is done.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Task {
+    /// Try to make the newest file or deploy the active version.
     TryNewest,
+    /// Expand the active source again.
     Expand,
+    /// Plan the graph of the active program again.
     Plan,
+    /// Compute the exports of this host.
     Publish,
+    /// Check whether the graph still lacks exports.
     Review,
 }
 
@@ -94,6 +102,7 @@ enum Task {
 #[derive(Default)]
 pub struct Report {
     pub store_state: StoreState,
+    /// Hosts compare this digest to check that they have seen the same exports.
     pub digest: String,
     /// Why certain exports are not applied.
     pub messages: Vec<String>,
@@ -101,6 +110,7 @@ pub struct Report {
 }
 
 impl Desired {
+    /// Starts with `source` as the active version, and schedules its first graph.
     pub fn new(source: ParsedFile, inputs: Inputs, memory: Memory) -> Self {
         Desired {
             active: Version::new(source, memory.planner()),
@@ -121,34 +131,37 @@ impl Desired {
 
     /// Takes a new version of the graph file, or a deploy.
     pub fn offer(&mut self, change: FileChange) {
-        let had_error = self.error().is_some();
-        self.newest = Newest::Active;
-        let source = match change {
-            FileChange::Same => {
-                if had_error {
-                    self.log(Message::Loading(self.program().name.clone()));
-                    self.accept_newest();
-                    self.tasks.extend([Task::Expand, Task::Plan]);
-                }
-                return self.follow_queries(None);
-            }
+        match change {
+            FileChange::Same => self.return_to_active_version(),
             FileChange::Whole(source, warnings) => {
                 self.log(Message::Findings(warnings));
-                source
+                self.newest = Newest::Pending { source: Arc::new(source), deadline: None };
+                self.tasks.insert(Task::TryNewest);
             }
-        };
-        self.newest = Newest::Pending { source: Arc::new(source), deadline: None };
-        self.tasks.insert(Task::TryNewest);
+        }
+    }
+
+    /// Handles a file that matches the active version, for example after a bad edit was reverted.
+    fn return_to_active_version(&mut self) {
+        let had_error = self.error().is_some();
+        self.newest = Newest::Active;
+        if had_error {
+            self.log(Message::Loading(self.program().name.clone()));
+            self.accept_newest();
+            self.tasks.extend([Task::Expand, Task::Plan]);
+        }
+        self.follow_current_queries();
     }
 
     /// Notes that the newest file or deploy cannot be parsed.
     pub fn refuse(&mut self, refused: FileRefused) {
-        if self.log_once(&refused) && !self.inputs.options.follows_deploys {
+        let is_new_error = self.log_error_once(&refused);
+        if is_new_error && !self.inputs.options.follows_deploys {
             self.log(Message::ReloadFailed(refused.summary.clone()));
         }
         self.effects.push_back(Effect::Rejected(refused.summary.clone()));
         self.newest = Newest::Unreadable { error: refused.summary };
-        self.follow_queries(None);
+        self.follow_current_queries();
     }
 
     /// Takes the labels of all hosts, and the export policy.
@@ -159,9 +172,11 @@ impl Desired {
         self.inputs.site = site;
         self.join_withdrawals();
 
+        // A pending or rejected version may have been waiting for these labels.
+        self.tasks.insert(Task::TryNewest);
+
         let source = &self.active.source;
         let reads_labels = || source.puppet.is_some() || depends_on_labels(&source.program);
-        self.tasks.insert(Task::TryNewest);
         if is_relabelled || source.is_unexpanded() {
             self.tasks.insert(Task::Expand);
         }
@@ -173,35 +188,42 @@ impl Desired {
         }
     }
 
+    /// Takes the exports of all hosts.
     pub fn set_exports(&mut self, exports: ExportsView) {
         if exports.digest != self.inputs.exports.digest {
             self.retry_rejected();
         }
+
+        // Other hosts ask this host to confirm that it has dropped the exports that they drain.
         let draining = exports.requests.iter().flat_map(|(_, request)| request.withdrawn());
-        if self.active.planner.set_draining(draining.collect()) {
+        let has_draining_changed = self.active.planner.set_draining(draining.collect());
+        if has_draining_changed {
             self.plan_again();
         }
+
         self.inputs.exports = exports;
-        self.look_at_exports();
+        self.schedule_export_check();
     }
 
-    /// Takes its programs from deploys from now on.
+    /// Switches from the graph file to deploys.
     pub(super) fn follow_deploys(&mut self) {
         self.inputs.options.follows_deploys = true;
     }
 
+    /// Takes this host's facts. The site is expanded again only if it reads a changed fact.
     pub fn set_facts(&mut self, facts: Arc<Facts>) {
-        let old = std::mem::replace(&mut self.inputs.facts, facts);
+        let old_facts = std::mem::replace(&mut self.inputs.facts, facts);
         self.retry_rejected();
         if let Some(LoadedSite { source, .. }) = self.active.source.site.as_deref()
-            && source.relevant_facts(&old) != source.relevant_facts(&self.inputs.facts)
+            && source.relevant_facts(&old_facts) != source.relevant_facts(&self.inputs.facts)
         {
             self.tasks.insert(Task::Expand);
         }
     }
 
-    /// Takes the live values of mcl.
+    /// Takes the live values: the answers to the queries of mcl programs.
     pub fn set_answers(&mut self, answers: Arc<Answers>) {
+        // A pending version can run as soon as all its queries have an answer.
         if let Newest::Pending { source, .. } = &self.newest
             && source.queries().keys().all(|query| answers.contains_key(query))
         {
@@ -213,23 +235,24 @@ impl Desired {
 
     /// Takes the value of an `output`. Returns whether it has replaced another value.
     pub fn set_output(&mut self, id: ResourceId, value: &str) -> bool {
-        let before = self.inputs.outputs.insert(id, value.to_owned());
-        if before.as_deref() == Some(value) {
+        let previous = self.inputs.outputs.insert(id, value.to_owned());
+        if previous.as_deref() == Some(value) {
             return false;
         }
         self.tasks.insert(Task::Expand);
-        before.is_some()
+        previous.is_some()
     }
 
     /// Says whether the value that an `output` has just sent is private.
     pub fn set_output_privacy(&mut self, id: &ResourceId, is_private: bool) {
-        let all = &mut self.inputs.private_outputs;
-        let has_changed = if is_private { all.insert(id.clone()) } else { all.remove(id) };
+        let private = &mut self.inputs.private_outputs;
+        let has_changed = if is_private { private.insert(id.clone()) } else { private.remove(id) };
         if has_changed {
             self.tasks.insert(Task::Expand);
         }
     }
 
+    /// Takes the publisher's report on this host's exports.
     pub fn set_published(&mut self, published: PublishView) {
         self.publication.published = published;
     }
@@ -244,6 +267,7 @@ impl Desired {
         self.tasks.insert(Task::Plan);
     }
 
+    /// Tries a rejected version again, because it may work with the new inputs.
     pub(super) fn retry_rejected(&mut self) {
         if matches!(self.newest, Newest::Rejected { .. }) {
             self.tasks.insert(Task::TryNewest);
@@ -256,7 +280,8 @@ impl Desired {
         self.plan_again();
     }
 
-    /// Ends the hold of a rule. Returns false if it has none.
+    /// Lets a collect rule that keeps its last set of exports use the current ones. Returns false
+    /// if the rule was not keeping an old set.
     pub fn accept_rule(&mut self, rule: &str) -> bool {
         let was_held = self.active.planner.accept(rule);
         if was_held {
@@ -282,47 +307,55 @@ impl Desired {
         self.publication.release(id)
     }
 
-    /// Lets the rules with `gather` go on without the exports of this host that will not come.
+    /// Stops the rules with `gather` from waiting for exports of this host that will not arrive.
     pub fn review_own_exports(&mut self, engine: &Engine) {
         // An export may come after another rule, which is about to get its first result.
-        let is_under_way = |own: &OwnExport| !self.publication.delays(own);
+        let is_under_way = |export: &OwnExport| !self.publication.delays(export);
         let expects_result = engine.awaiting_rules() > 0
             && (self.planner().is_unread()
                 || self.active.own_exports.missing().iter().any(is_under_way));
-        let is_stuck =
-            engine.is_quiescent() && !expects_result && self.awaited_answers().next().is_none();
-        let will_not_come = |own: &OwnExport| {
-            let state = engine.state_of(&own.resource);
-            let has_failed = is_stuck || matches!(state, Some(State::Failed | State::Blocked));
-            self.publication.has_refused(own)
-                || self.publication.withholds(own)
-                || (self.publication.delays(own) && has_failed)
+
+        // A delayed export waits for its resource to start. On a stuck host, nothing will start.
+        let is_idle = engine.is_quiescent() && !expects_result;
+        let is_stuck = is_idle && self.awaited_answers().next().is_none();
+
+        let will_not_arrive = |export: &OwnExport| {
+            if self.publication.has_refused(export) || self.publication.withholds(export) {
+                return true;
+            }
+            let state = engine.state_of(&export.resource);
+            let cannot_start = is_stuck || matches!(state, Some(State::Failed | State::Blocked));
+            self.publication.delays(export) && cannot_start
         };
-        if self.active.own_exports.excuse(will_not_come) {
+        let has_stopped_waiting = self.active.own_exports.excuse(will_not_arrive);
+        if has_stopped_waiting {
             self.plan_again();
         }
     }
 
     /// When to call [`Self::time_came`].
     pub fn next_due(&self) -> Option<Duration> {
-        self.next_look().into_iter().chain(self.reload_deadline()).min()
+        self.next_export_check().into_iter().chain(self.reload_deadline()).min()
     }
 
+    /// Schedules the tasks whose timers have expired.
     pub fn time_came(&mut self, now: Duration) {
-        if self.next_look().is_some_and(|at| at <= now) {
-            self.look_at_exports();
+        if self.next_export_check().is_some_and(|due| due <= now) {
+            self.schedule_export_check();
         }
-        if self.reload_deadline().is_some_and(|at| at <= now) {
+        if self.reload_deadline().is_some_and(|due| due <= now) {
             self.tasks.insert(Task::TryNewest);
         }
     }
 
-    fn next_look(&self) -> Option<Duration> {
+    /// When the exports must be checked again, even if they do not change.
+    fn next_export_check(&self) -> Option<Duration> {
         // A plan that fails cannot advance the timers of the rules.
-        let rules = self.active.planner.next_look().filter(|_| self.failure.is_none());
-        rules.into_iter().chain(self.completeness.settles_at).min()
+        let rules_due = if self.failure.is_none() { self.active.planner.next_look() } else { None };
+        [rules_due, self.completeness.settles_at].into_iter().flatten().min()
     }
 
+    /// When a pending version stops waiting for live values.
     fn reload_deadline(&self) -> Option<Duration> {
         match self.newest {
             Newest::Pending { deadline, .. } => deadline,
@@ -330,11 +363,12 @@ impl Desired {
         }
     }
 
-    fn look_at_exports(&mut self) {
+    fn schedule_export_check(&mut self) {
         let needs_plan = self.collects() || self.failure.is_some();
         self.tasks.insert(if needs_plan { Task::Plan } else { Task::Review });
     }
 
+    /// Whether the active program has a collect rule.
     fn collects(&self) -> bool {
         !self.program().collect.is_empty()
     }
@@ -392,7 +426,7 @@ impl Desired {
 
     /// The names of the queries that have no answer yet.
     pub(super) fn awaited_answers(&self) -> impl Iterator<Item = &String> {
-        let pending = self.pending().map_or(&[][..], |source| source.awaited());
+        let pending = self.pending().map(|source| source.awaited()).unwrap_or_default();
         self.source().awaited().iter().chain(pending)
     }
 }

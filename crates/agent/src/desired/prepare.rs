@@ -1,70 +1,35 @@
-//! Makes a candidate from the active version and the inputs. It shares all that is unchanged with
-//! the active version, and dropping it is the whole rollback.
+//! Prepares a *candidate*: the version that would run after a change of the source or the inputs.
+//!
+//! [`super::commit`] calls [`prepare`], and makes the candidate the active version. Everything that
+//! can fail happens here, on a copy that shares its unchanged parts with the active version. So
+//! dropping the candidate is the whole rollback.
+//!
+//! There are two steps: *expanding* a site into this host's program, and *planning* the graph of
+//! that program with the collected exports. A change skips the steps that it cannot affect.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 use std::time::Duration;
 
-use crate::exchange::ExportsView;
+use super::inputs::Inputs;
 use crate::graph_file::read::{FileRefused, ParsedFile};
 use crate::graph_file::site::{ProgramChange, SiteInputs};
-use quorate_base::diag::{Diagnostic, Span};
-use quorate_base::facts::Facts;
-use quorate_base::ident::ResourceId;
+use quorate_base::diag::Diagnostic;
 use quorate_engine::graph::ResourceSpec;
 use quorate_exchange::desired::own_exports::OwnExports;
-use quorate_exchange::desired::{Input, Overrides, Plan, Planner};
-use quorate_exchange::exports::OperatorSettings;
+use quorate_exchange::desired::{Input, Plan, Planner};
 use quorate_exchange::exports::collector::{KnownExports, Problems};
-use quorate_exchange::exports::roster::interest::Interest;
-use quorate_kinds::builtin::puppet::catalog::Installation;
 use quorate_kinds::kind::Vertex;
 use quorate_protocol::status::StoreState;
-use quorate_site::expand::mcl::{Answers, Mode, Queries};
-use quorate_site::mcl::Query;
-use quorate_template::CollectRule;
-use quorate_template::matching::ThisHost;
-
-/// The settings of the agent that decisions depend on.
-#[derive(Default)]
-pub struct Options {
-    pub overrides: Overrides,
-    pub follows_deploys: bool,
-    /// Whether the store keeps its exports while the agent restarts.
-    pub has_lasting_store: bool,
-    /// Whether the agent runs with `--collect`.
-    pub has_rules_file: bool,
-    /// Whether the agent runs a manifest of Puppet in place of a graph file.
-    pub runs_manifest: bool,
-    pub watches_files: bool,
-    pub puppet: Installation,
-}
-
-/// Everything besides the files that a graph is made of.
-pub struct Inputs {
-    pub options: Options,
-    pub me: ThisHost,
-    pub site: Arc<OperatorSettings>,
-    pub facts: Arc<Facts>,
-    pub outputs: BTreeMap<ResourceId, String>,
-    /// The outputs whose value is private.
-    pub private_outputs: BTreeSet<ResourceId>,
-    pub(crate) exports: ExportsView,
-    /// The queries of mcl that the agent follows.
-    pub(super) queries: Queries,
-    pub(super) answers: Arc<Answers>,
-    /// When the wait for first answers ends, if it has begun.
-    pub(super) answers_deadline: Option<Duration>,
-    pub(super) now: Duration,
-}
+use quorate_site::expand::mcl::Mode;
 
 /// A program, and the graph that it has on this host.
 #[derive(Clone)]
 pub(super) struct Version {
-    /// Counts the programs.
+    /// Increases with each change of the program, so that the planner can tell when to start over.
     pub(super) number: u64,
     pub(super) source: Arc<ParsedFile>,
     pub(super) planner: Planner,
+    /// The exports of this host that its own collect rules wait for.
     pub(super) own_exports: OwnExports,
     /// `None` until the first graph.
     pub(super) omissions: Option<Omissions>,
@@ -85,25 +50,33 @@ pub(super) enum Change<'a> {
     /// A file or a deploy. Until `deadline`, it may not interrupt a running role.
     Source { source: &'a ParsedFile, deadline: Duration },
     /// Labels, facts, outputs or live values.
-    Values { needs_plan: bool, may_amend: bool },
+    Values {
+        /// Plan even if the program stays the same.
+        needs_plan: bool,
+        /// Whether an [`Amendment`] may take the place of a new plan.
+        may_amend: bool,
+    },
     /// Exports, the policy, or the time.
     Exports,
 }
 
+/// A version that is ready to become the active one.
 pub(super) struct Candidate {
     pub(super) version: Version,
     pub(super) graph: GraphChange,
 }
 
+/// How the graph of a candidate differs from the running graph.
 pub(super) enum GraphChange {
     None,
     Amended(Amendment),
     Planned(Box<Plan>),
 }
 
-/// New fields for some local resources.
+/// New fields for some local resources. This is much cheaper than planning the whole graph.
 pub(super) struct Amendment {
     pub(super) vertices: Vec<Vertex>,
+    /// Whether one of these resources is exported.
     pub(super) changes_exports: bool,
 }
 
@@ -115,6 +88,7 @@ pub(super) enum Obstacle {
     NeedsFirstAnswers(Arc<ParsedFile>),
     /// A role that runs now would wait for answers in this site.
     WouldInterrupt(Arc<ParsedFile>),
+    /// The expansion or the plan has found errors.
     Rejected {
         refused: FileRefused,
         /// The name of the graph, if there is a program.
@@ -122,72 +96,28 @@ pub(super) enum Obstacle {
     },
 }
 
-impl Inputs {
-    pub fn new(options: Options, me: ThisHost, facts: Arc<Facts>) -> Self {
-        Inputs {
-            options,
-            me,
-            site: Arc::default(),
-            facts,
-            outputs: BTreeMap::new(),
-            private_outputs: BTreeSet::new(),
-            exports: ExportsView::default(),
-            queries: Queries::new(),
-            answers: Arc::default(),
-            answers_deadline: None,
-            now: Duration::ZERO,
+/// How an expansion has changed the program, or the errors that it has found.
+type Expansion = Result<ProgramChange, Vec<Diagnostic>>;
+
+/// Applies `change` to a copy of the `active` version.
+pub(super) fn prepare(
+    active: &Version,
+    change: Change<'_>,
+    inputs: &Inputs,
+) -> Result<Candidate, Obstacle> {
+    let mut version = active.clone();
+    let graph = match change {
+        Change::Source { source, deadline } => {
+            version.replace_source(source, deadline, inputs)?;
+            version.plan_graph(inputs)?
         }
-    }
-
-    /// No export is used before the policy is known.
-    pub(super) fn usable_exports(&self) -> &ExportsView {
-        static NONE: LazyLock<ExportsView> = LazyLock::new(ExportsView::default);
-        if self.site.complete { &self.exports } else { &NONE }
-    }
-
-    /// The kinds whose exports a query lists.
-    pub(super) fn listed_kinds(&self) -> Vec<&'static str> {
-        let kind = |query: &Query| match query {
-            Query::Exports(kind) => Some(*kind),
-            _ => None,
-        };
-        self.queries.keys().filter_map(kind).collect()
-    }
-
-    /// The exports that these rules and the queries need.
-    pub(super) fn interest(&self, mut rules: Vec<CollectRule>) -> Interest {
-        for kind in self.listed_kinds() {
-            let kind = kind.to_owned();
-            rules.push(CollectRule::Mgmt { kind, pattern: None, span: Span::default() });
+        Change::Values { needs_plan, may_amend } => {
+            version.apply_values(needs_plan, may_amend, inputs)?
         }
-        Interest::of(&rules, self.me.clone())
-    }
-
-    fn expand(&self, source: &mut Arc<ParsedFile>) -> Result<Expanded, Obstacle> {
-        if source.site.is_none() {
-            return Ok(Ok(ProgramChange::None));
-        }
-        if !self.site.complete {
-            return Err(Obstacle::NeedsLabels);
-        }
-
-        let is_first = source.is_unexpanded();
-        let Inputs { me, facts, outputs, private_outputs, answers, .. } = self;
-        let inputs = SiteInputs { me, facts, outputs, private_outputs, answers, mode: Mode::Usual };
-        let expanded = Arc::make_mut(source).expand(inputs);
-
-        let may_wait = self.answers_deadline.is_none_or(|deadline| self.now < deadline);
-        if may_wait
-            && (is_first || source.lacks_a_result())
-            && source.queries().keys().any(|query| !self.queries.contains_key(query))
-        {
-            return Err(Obstacle::NeedsFirstAnswers(source.clone()));
-        }
-        Ok(expanded)
-    }
+        Change::Exports => version.plan_graph(inputs)?,
+    };
+    Ok(Candidate { version, graph })
 }
-
-type Expanded = Result<ProgramChange, Vec<Diagnostic>>;
 
 impl Version {
     pub(super) fn new(source: ParsedFile, planner: Planner) -> Self {
@@ -199,92 +129,152 @@ impl Version {
         self.omissions.is_some()
     }
 
-    /// `None` if the edited resources may affect others. Collect rules depend on all resources.
-    fn amendment(&self, edited: Vec<ResourceSpec>, inputs: &Inputs) -> Option<Amendment> {
+    /// Switches to a new file or deploy, and expands it.
+    fn replace_source(
+        &mut self,
+        source: &ParsedFile,
+        deadline: Duration,
+        inputs: &Inputs,
+    ) -> Result<(), Obstacle> {
+        self.number += 1;
+        self.source = Arc::new(source.as_successor_of(&self.source));
+        let expansion = self.expand_site(inputs)?;
+
+        if self.source.would_interrupt() && inputs.now < deadline {
+            return Err(Obstacle::WouldInterrupt(self.source.clone()));
+        }
+        if let Err(findings) = expansion {
+            let refused = self.source.refusal(&findings);
+            return Err(Obstacle::Rejected { refused, graph: None });
+        }
+        Ok(())
+    }
+
+    /// Expands the site with new values, and updates the graph in the cheapest possible way.
+    fn apply_values(
+        &mut self,
+        needs_plan: bool,
+        may_amend: bool,
+        inputs: &Inputs,
+    ) -> Result<GraphChange, Obstacle> {
+        match self.expand_site(inputs)? {
+            // After an error of the expansion, the site keeps its last program.
+            Ok(ProgramChange::None) | Err(_) => {
+                if !needs_plan || self.source.is_unexpanded() {
+                    return Ok(GraphChange::None);
+                }
+            }
+            Ok(ProgramChange::Edited(edited)) => {
+                self.number += 1;
+                if may_amend && let Some(amendment) = self.try_amendment(edited, inputs) {
+                    return Ok(GraphChange::Amended(amendment));
+                }
+            }
+            Ok(ProgramChange::Whole) => self.number += 1,
+        }
+        self.plan_graph(inputs)
+    }
+
+    /// Expands the source into this host's program. Fails only if the expansion has to wait.
+    fn expand_site(&mut self, inputs: &Inputs) -> Result<Expansion, Obstacle> {
+        // A plain graph file already is a program.
+        if self.source.site.is_none() {
+            return Ok(Ok(ProgramChange::None));
+        }
+        if !inputs.site.complete {
+            return Err(Obstacle::NeedsLabels);
+        }
+
+        let is_first_expansion = self.source.is_unexpanded();
+        let Inputs { me, facts, outputs, private_outputs, answers, .. } = inputs;
+        let values = SiteInputs { me, facts, outputs, private_outputs, answers, mode: Mode::Usual };
+        let expansion = Arc::make_mut(&mut self.source).expand(values);
+
+        // Most queries are answered within milliseconds. If a role has no earlier result to fall
+        // back on, a short wait is better than a graph without that role.
+        let may_wait = inputs.answers_deadline.is_none_or(|deadline| inputs.now < deadline);
+        if may_wait && (is_first_expansion || self.source.lacks_a_result()) {
+            let queries = self.source.queries();
+            let has_new_query = queries.keys().any(|query| !inputs.queries.contains_key(query));
+            if has_new_query {
+                return Err(Obstacle::NeedsFirstAnswers(self.source.clone()));
+            }
+        }
+        Ok(expansion)
+    }
+
+    /// Returns `None` if the edited resources may affect others, so that a plan is needed.
+    fn try_amendment(&self, edited: Vec<ResourceSpec>, inputs: &Inputs) -> Option<Amendment> {
         let source = &self.source;
-        if !self.has_graph() || !source.program.collect.is_empty() || source.puppet.is_some() {
+        let has_complete_graph = source.is_whole() && self.has_graph();
+        // Collect rules depend on all resources.
+        let has_only_local_resources = source.program.collect.is_empty() && source.puppet.is_none();
+        if !has_complete_graph || !has_only_local_resources {
             return None;
         }
+
         let changes_exports = edited.iter().any(|spec| spec.export.is_some());
         let vertices = self.planner.edited_vertices(edited, &inputs.options.overrides)?;
         Some(Amendment { vertices, changes_exports })
     }
 
-    fn plan(&mut self, inputs: &Inputs) -> Result<Plan, Vec<Diagnostic>> {
-        let Inputs { options, me, site, .. } = inputs;
+    /// Plans the graph of the program and the exports that its rules collect.
+    fn plan_graph(&mut self, inputs: &Inputs) -> Result<GraphChange, Obstacle> {
+        self.splice_puppet_catalog(inputs);
+        self.update_awaited_exports(inputs);
+
+        let input = Input {
+            program: &self.source.program,
+            version: self.number,
+            me: &inputs.me,
+            site: &inputs.site,
+            exports: &inputs.usable_exports().exports,
+            known: self.known_exports(inputs),
+            overrides: &inputs.options.overrides,
+        };
+        match self.planner.prepare(inputs.now, input) {
+            Ok(plan) => Ok(GraphChange::Planned(Box::new(plan))),
+            Err(findings) => Err(Obstacle::Rejected {
+                refused: self.source.refusal(&findings),
+                graph: Some(self.source.program.name.clone()),
+            }),
+        }
+    }
+
+    /// Inserts the resources of Puppet's last catalog into a new program.
+    fn splice_puppet_catalog(&mut self, inputs: &Inputs) {
+        let Inputs { options, me, .. } = inputs;
         if options.runs_manifest || self.source.uses_puppet() {
             let source = Arc::make_mut(&mut self.source);
-            if source.splice(me, &options.puppet, options.watches_files) {
+            let has_changed = source.splice(me, &options.puppet, options.watches_files);
+            if has_changed {
                 self.number += 1;
             }
         }
+    }
 
-        let program = &self.source.program;
-        let view = inputs.usable_exports();
-        if !self.planner.is_of(self.number, me) && !options.overrides.noop {
-            self.own_exports.declare(program, me);
+    /// Tells the planner which exports are still on their way, from this host or from others.
+    fn update_awaited_exports(&mut self, inputs: &Inputs) {
+        // A dry run publishes nothing, so it must not wait for its own exports.
+        let is_program_new = !self.planner.is_of(self.number, &inputs.me);
+        if is_program_new && !inputs.options.overrides.noop {
+            self.own_exports.declare(&self.source.program, &inputs.me);
         }
+
+        let view = inputs.usable_exports();
         let mut awaited = self.own_exports.awaited(&view.exports);
         awaited.extend(view.awaited.iter().cloned());
         self.planner.set_awaited(awaited);
+    }
 
-        let is_covered = view.covers(&inputs.interest(program.collect.clone()));
-        let known = KnownExports {
-            now: is_covered && view.state == StoreState::Live && !view.partial,
+    /// Whether this host knows all exports that the program could collect: now, or at least once.
+    fn known_exports(&self, inputs: &Inputs) -> KnownExports {
+        let view = inputs.usable_exports();
+        let is_covered = view.covers(&inputs.interest(self.source.program.collect.clone()));
+        let is_current = view.state == StoreState::Live && !view.partial;
+        KnownExports {
+            now: is_covered && is_current,
             once: is_covered && view.state != StoreState::Syncing,
-        };
-        let version = self.number;
-        let overrides = &options.overrides;
-        let input = Input { program, version, me, site, exports: &view.exports, known, overrides };
-        self.planner.prepare(inputs.now, input)
-    }
-}
-
-pub(super) fn prepare(
-    active: &Version,
-    change: Change<'_>,
-    inputs: &Inputs,
-) -> Result<Candidate, Obstacle> {
-    let mut version = active.clone();
-    match change {
-        Change::Source { source, deadline } => {
-            version.number += 1;
-            version.source = Arc::new(source.as_successor_of(&active.source));
-            let expanded = inputs.expand(&mut version.source)?;
-            if version.source.would_interrupt() && inputs.now < deadline {
-                return Err(Obstacle::WouldInterrupt(version.source));
-            }
-            if let Err(findings) = expanded {
-                let refused = version.source.refusal(&findings);
-                return Err(Obstacle::Rejected { refused, graph: None });
-            }
         }
-        // After an error of the expansion, the site keeps its last program.
-        Change::Values { needs_plan, may_amend } => match inputs.expand(&mut version.source)? {
-            Ok(ProgramChange::None) | Err(_) => {
-                if !needs_plan || version.source.is_unexpanded() {
-                    return Ok(Candidate { version, graph: GraphChange::None });
-                }
-            }
-            Ok(ProgramChange::Edited(edited)) => {
-                version.number += 1;
-                if may_amend
-                    && version.source.is_whole()
-                    && let Some(amendment) = version.amendment(edited, inputs)
-                {
-                    return Ok(Candidate { version, graph: GraphChange::Amended(amendment) });
-                }
-            }
-            Ok(ProgramChange::Whole) => version.number += 1,
-        },
-        Change::Exports => {}
-    }
-
-    match version.plan(inputs) {
-        Ok(plan) => Ok(Candidate { version, graph: GraphChange::Planned(Box::new(plan)) }),
-        Err(findings) => Err(Obstacle::Rejected {
-            refused: version.source.refusal(&findings),
-            graph: Some(version.source.program.name.clone()),
-        }),
     }
 }
