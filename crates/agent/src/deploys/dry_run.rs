@@ -17,6 +17,7 @@ use crate::exchange::read_all;
 use crate::executor::RunSurroundings;
 use crate::executor::outcome::describe;
 use crate::executor::received::ReceivedValues;
+use crate::executor::run::ReadyRun;
 use crate::executor::runs::Runs;
 use crate::graph_file::read::ParsedFile;
 use crate::graph_file::site::SiteInputs;
@@ -410,7 +411,7 @@ async fn run_one(
         Err(why) => return (Ok(Outcome::NotYet(why)), Vec::new()),
     };
     let cancels = context.cancel.clone().drop_guard();
-    runs.start(id, RunId(0), resource, context, Duration::ZERO);
+    runs.start(ReadyRun { vertex: id, run: RunId(0), resource, context }, Duration::ZERO);
     let limit = vertex.meta.timeout.unwrap_or(Duration::MAX);
     let Ok(mut ended) = tokio::time::timeout(limit, runs.next()).await else {
         drop(cancels);

@@ -1,12 +1,16 @@
-//! Passes files, deploys and labels to the decisions in [`crate::desired`], and carries out
-//! their effects.
+//! Connects the decisions in [`crate::desired`] to the machine.
+//!
+//! The event loop passes each new graph file, deploy, label and export to `Desired`, which does no
+//! I/O. It answers with *effects*: instructions such as "save this file" or "run this graph".
+//! [`Agent::apply_desired`] carries them out, and so hands each new graph to the executor.
+//!
+//! A graph is *whole* if it includes everything that this host collects from other hosts.
 
 use std::sync::Arc;
 
 use tokio::time::timeout_at;
 
 use super::Agent;
-use crate::api::EXIT_FAILED;
 use crate::deploys::Prepared;
 use crate::desired::{Effect, Message, Run};
 use crate::exchange::operator_settings::writable_store;
@@ -15,51 +19,17 @@ use crate::graph_file::{AfterRead, Loaded, log_failed_reload, warn_each};
 use crate::state_files;
 use quorate_engine::scheduler::Event;
 
+/// Work that is done once after the last effect, however many effects have asked for it.
+#[derive(Default)]
+struct DeferredWork {
+    /// Puppet must compile its catalog again, because the collected exports have changed.
+    needs_catalog: bool,
+    /// The site may have been expanded again, and may read other files and values.
+    has_expanded: bool,
+}
+
 impl Agent {
-    pub(super) async fn take_deploy(&mut self, prepared: Prepared) {
-        if let Some(loaded) = self.deploys.as_mut().and_then(|deploys| deploys.tries(prepared)) {
-            self.offer(loaded.map(|(source, warnings)| FileChange::Whole(source, warnings))).await;
-        }
-    }
-
-    pub(super) async fn take_file(&mut self, loaded: Loaded) {
-        if let Some(handover) = self.graph_file.handover.take_if(|handover| handover.confirm()) {
-            return self.follow_deploys(handover);
-        }
-        self.offer(loaded).await;
-        match self.graph_file.read.ended() {
-            AfterRead::ReadAgain => self.graph_file.read_again(self.desired.source()),
-            AfterRead::Revive => self.feed(Event::Revive).await,
-            AfterRead::Nothing => {}
-        }
-    }
-
-    async fn offer(&mut self, loaded: Loaded) {
-        match loaded {
-            Ok(change) => self.desired.offer(change),
-            Err(refused) => self.desired.refuse(refused),
-        }
-        self.apply_desired().await;
-    }
-
-    pub(super) async fn site_changed(&mut self) {
-        let site = self.exchange.sites.borrow_and_update().clone();
-        let host = &self.settings.host;
-        self.executor.surroundings.store = writable_store(&self.store, &site, host);
-        if site.complete {
-            self.executor.take_labels(&site.labels(host)).await;
-            self.publish_started_exports();
-        }
-        self.desired.set_site(site);
-        self.exports_changed().await;
-    }
-
-    pub(super) async fn exports_changed(&mut self) {
-        self.desired.set_exports(self.exchange.take_exports());
-        self.apply_desired().await;
-    }
-
-    /// Carries out all that follows from the inputs so far.
+    /// Carries out all effects of the inputs so far.
     pub(super) async fn apply_desired(&mut self) {
         self.take_withdrawals();
         if !self.desired.has_work() {
@@ -71,62 +41,129 @@ impl Agent {
         }
 
         let start = self.executor.clock.start;
-        let mut has_expanded = false;
-        let mut needs_catalog = false;
+        let mut deferred = DeferredWork::default();
         while let Some(effect) = self.desired.next_effect(start.elapsed(), &self.executor.engine) {
+            // The effect may start a resource whose export waits for that start.
             self.executor.report_starts(self.desired.has_delayed_exports());
-            match effect {
-                Effect::Ask(queries) => {
-                    self.live.start(&queries);
-                    self.live.keep_only(&queries);
-                    has_expanded = true;
-                }
-                Effect::AwaitAnswers(deadline) => {
-                    drop(timeout_at(start + deadline, self.live.all_answered()).await);
-                    self.desired.set_answers(self.live.take_answers());
-                }
-                Effect::Subscribe(interest) => {
-                    self.exchange.tasks.follower.interest.send_replace(Some(interest));
-                }
-                Effect::OfferToPuppet(worker, exports) => needs_catalog |= worker.offer(exports),
-                Effect::Save(file, content) => {
-                    state_files::save(&self.state_dir, file, content, &mut self.desired).await;
-                }
-                Effect::Run(run) => self.run_graph(run).await,
-                Effect::Publish(wanted) => {
-                    drop(self.exchange.tasks.publish.send_replace(Some(wanted)))
-                }
-                Effect::Reviewed { has_become_whole } => self.reviewed(has_become_whole).await,
-                Effect::Accepted => {
-                    self.graph_file.restart_read(self.desired.source());
-                    if let Some(deploys) = &mut self.deploys {
-                        deploys.accept();
-                    }
-                }
-                Effect::Rejected(why) => {
-                    if let Some(deploys) = &mut self.deploys {
-                        deploys.reject(&why);
-                    }
-                }
-                Effect::NoProgram => self.end_without_program().await,
-                Effect::Log(message) => self.log(message),
-            }
+            self.carry_out_effect(effect, &mut deferred).await;
         }
-
         self.executor.report_starts(self.desired.has_delayed_exports());
-        if needs_catalog {
+
+        if deferred.needs_catalog {
             self.compile_catalog_again().await;
         }
-        if has_expanded {
+        if deferred.has_expanded {
             self.forget_old_senders();
             self.watch_site_files().await;
         }
     }
 
+    /// Applies a deploy that has arrived from the store.
+    pub(super) async fn take_deploy(&mut self, prepared: Prepared) {
+        if let Some(deploys) = &mut self.deploys
+            && let Some(loaded) = deploys.tries(prepared)
+        {
+            let change = loaded.map(|(source, warnings)| FileChange::Whole(source, warnings));
+            self.apply_source(change).await;
+        }
+    }
+
+    /// Applies the result of reading the graph file.
+    pub(super) async fn take_file(&mut self, loaded: Loaded) {
+        // The toolkit can ask the agent to give up its graph file and to follow deploys instead.
+        let handover = &mut self.graph_file.handover;
+        let is_confirmed = handover.as_ref().is_some_and(|handover| handover.confirm());
+        if is_confirmed && let Some(handover) = handover.take() {
+            self.follow_deploys(handover);
+            return;
+        }
+
+        self.apply_source(loaded).await;
+
+        // Another edit, or a request to retry, may have arrived during the read.
+        match self.graph_file.read.ended() {
+            AfterRead::ReadAgain => self.graph_file.read_again(self.desired.source()),
+            AfterRead::Revive => self.feed(Event::Revive).await,
+            AfterRead::Nothing => {}
+        }
+    }
+
+    async fn apply_source(&mut self, loaded: Loaded) {
+        match loaded {
+            Ok(change) => self.desired.offer(change),
+            Err(refused) => self.desired.refuse(refused),
+        }
+        self.apply_desired().await;
+    }
+
+    /// Applies the newest labels and export policy.
+    pub(super) async fn take_operator_settings(&mut self) {
+        let settings = self.exchange.sites.borrow_and_update().clone();
+        let host = &self.settings.host;
+        self.executor.surroundings.store = writable_store(&self.store, &settings, host);
+        if settings.complete {
+            self.executor.take_labels(&settings.labels(host)).await;
+            self.publish_started_exports();
+        }
+
+        self.desired.set_site(settings);
+        self.exports_changed().await;
+    }
+
+    /// Applies the newest exports of all hosts.
+    pub(super) async fn exports_changed(&mut self) {
+        self.desired.set_exports(self.exchange.take_exports());
+        self.apply_desired().await;
+    }
+
+    async fn carry_out_effect(&mut self, effect: Effect, deferred: &mut DeferredWork) {
+        match effect {
+            Effect::Ask(queries) => {
+                self.live.start(&queries);
+                self.live.keep_only(&queries);
+                deferred.has_expanded = true;
+            }
+            Effect::AwaitAnswers(deadline) => {
+                // After a timeout, the site is expanded with the answers that have arrived.
+                let deadline = self.executor.clock.start + deadline;
+                drop(timeout_at(deadline, self.live.all_answered()).await);
+                self.desired.set_answers(self.live.take_answers());
+            }
+            Effect::Subscribe(interest) => {
+                self.exchange.tasks.follower.interest.send_replace(Some(interest));
+            }
+            Effect::OfferToPuppet(worker, exports) => {
+                deferred.needs_catalog |= worker.offer(exports);
+            }
+            Effect::Save(file, content) => {
+                state_files::save(&self.state_dir, file, content, &mut self.desired).await;
+            }
+            Effect::Run(run) => self.run_graph(run).await,
+            Effect::Publish(wanted) => {
+                self.exchange.tasks.publish.send_replace(Some(wanted));
+            }
+            Effect::Reviewed { has_become_whole } => self.update_wholeness(has_become_whole).await,
+            Effect::Accepted => {
+                self.graph_file.restart_read(self.desired.source());
+                if let Some(deploys) = &mut self.deploys {
+                    deploys.accept();
+                }
+            }
+            Effect::Rejected(reason) => {
+                if let Some(deploys) = &mut self.deploys {
+                    deploys.reject(&reason);
+                }
+            }
+            Effect::NoProgram => self.stop_unless_site_may_recover().await,
+            Effect::Log(message) => self.log_message(message),
+        }
+    }
+
+    /// Hands a graph to the executor, unless that graph is already running.
     async fn run_graph(&mut self, run: Run) {
         self.declare_backends(&run);
         self.note_forgotten(&run);
-        // The ledger must see a removal, or it would later undo the removed resource too.
+
         let has_removals = !run.removals.is_empty();
         self.executor.report_removals(run.removals);
         self.executor.surroundings.is_graph_sure = self.desired.is_sure();
@@ -134,57 +171,74 @@ impl Agent {
         self.report_completeness().await;
         self.executor.surroundings.is_graph_whole = self.desired.is_whole();
         self.executor.engine.place_rules(run.rules);
-        if self.executor.running.graph_number > 0 && Arc::ptr_eq(&run.graph, self.base_graph()) {
-            if run.only_collected.is_none() {
-                self.declare_services(&self.executor.running.graph.clone());
-            }
-            if self.executor.engine.has_new_rules() {
-                self.feed(Event::Due).await;
-            }
+
+        let has_graph = self.executor.running.graph_number > 0;
+        let may_change_local = run.only_collected.is_none();
+        if has_graph && Arc::ptr_eq(&run.graph, self.base_graph()) {
+            self.keep_running_graph(may_change_local).await;
             return;
         }
 
         if run.may_change_exports {
             self.keep_collected_secrets();
-            if run.only_collected.is_none() {
+            if may_change_local {
                 self.keep_exported_secrets();
             }
         }
+
+        // The ledger must see a removal, or it would later undo the removed resource too.
         match run.only_collected {
             Some(changed) if !has_removals && self.spares_undos(&run.graph, &changed) => {
                 self.run_without_undos(run.graph).await;
             }
             _ => self.run_with_undos(run.graph, !run.may_change_paths).await,
         }
+
         if run.may_change_paths {
             self.executor.managed_paths_changed().await;
         }
         self.publish_started_exports();
     }
 
-    async fn reviewed(&mut self, has_become_whole: bool) {
-        self.executor.surroundings.is_graph_whole = self.desired.is_whole();
+    /// Updates the services and collect rules, which can change while all resources stay the same.
+    async fn keep_running_graph(&mut self, may_change_local: bool) {
+        if may_change_local {
+            self.declare_services(&self.executor.running.graph.clone());
+        }
+        if self.executor.engine.has_new_rules() {
+            self.feed(Event::Due).await;
+        }
+    }
+
+    /// Tells the executor whether the graph is whole, and does the work that has waited for that.
+    async fn update_wholeness(&mut self, has_become_whole: bool) {
+        let is_whole = self.desired.is_whole();
+        self.executor.surroundings.is_graph_whole = is_whole;
+
+        // A saved refresh may belong to a resource that is still missing from the graph. So it is
+        // dropped only when the graph is both whole and up to date.
         let runs_newest = self.executor.running.graph_number > 0 && self.desired.error().is_none();
-        if self.desired.is_whole() && runs_newest && self.shutdown.is_running() {
+        if is_whole && runs_newest && self.shutdown.is_running() {
             self.executor.engine.drop_inherited_refreshes();
             self.executor.prune_refreshes();
         }
+
         if has_become_whole {
             self.executor.managed_paths_changed().await;
             self.publish_started_exports();
         }
     }
 
-    async fn end_without_program(&mut self) {
+    /// Handles a site that has never expanded to a program on this host.
+    async fn stop_unless_site_may_recover(&mut self) {
         // A host in a cluster stays in it, and can still get other labels or live values.
         let may_recover = self.settings.cluster.is_some() || self.live.is_used();
-        if !may_recover || self.settings.converged.is_some_and(|converged| converged.exit) {
-            let end = self.shutdown.end(EXIT_FAILED);
-            self.feed_all(end).await;
+        if !may_recover || self.exits_when_converged() {
+            self.stop_with_failure().await;
         }
     }
 
-    fn log(&self, message: Message) {
+    fn log_message(&self, message: Message) {
         match message {
             Message::Loading(graph) => self.graph_file.log_change(&graph),
             Message::Findings(report) => warn_each(&report),

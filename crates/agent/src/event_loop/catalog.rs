@@ -3,7 +3,7 @@
 use super::Agent;
 use crate::Input;
 use crate::api::EXIT_FAILED;
-use crate::executor::runs::RunEnd;
+use crate::executor::run::RunEnd;
 use crate::graph_file::read::ParsedFile;
 use quorate_base::events::Cause;
 use quorate_engine::graph::catalog;
@@ -85,7 +85,7 @@ impl Agent {
                 run.result = Err(why);
                 if matches!(self.settings.input, Input::Puppet(_)) {
                     let end = self.shutdown.end(EXIT_FAILED);
-                    self.feed_all(end).await;
+                    self.feed_if_some(end).await;
                 }
             }
         }

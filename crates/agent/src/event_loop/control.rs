@@ -27,12 +27,12 @@ impl Agent {
             Control::Retry(reply) => {
                 let failed = counted(self.executor.engine.count(State::Failed), "failed resource");
                 tracing::info!("reloading the graph file and retrying {failed} on request");
-                self.retry().await;
+                self.reload_and_retry().await;
                 drop(reply.send(Ok(json!(format!("retrying {failed}")))));
             }
             Control::RetryAll(reply) => {
                 tracing::info!("checking all resources again on request");
-                self.retry().await;
+                self.reload_and_retry().await;
                 let is_check =
                     |it: &Vertex| !it.resource.acts_each_time() && !it.resource.is_border();
                 let count = self.executor.running.graph.vertices.values().filter(|it| is_check(it));

@@ -7,7 +7,7 @@ use tokio::task::unconstrained;
 use tokio::time::Instant;
 
 use super::Agent;
-use crate::executor::runs::RunEnd;
+use crate::executor::run::RunEnd;
 use quorate_base::ident::ResourceId;
 use quorate_base::secrets;
 use quorate_base::spec::Value;

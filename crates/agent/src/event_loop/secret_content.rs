@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use super::Agent;
 use crate::copies::{mark_of, set_mark};
-use crate::executor::runs::RunEnd;
+use crate::executor::run::RunEnd;
 use crate::secret_files::{may_hold_secret, sealing_hosts};
 use quorate_base::ident::ResourceId;
 use quorate_base::secrets;

@@ -261,7 +261,7 @@ impl Agent {
         let owners = self.take_owners(graph.clone());
         if self.executor.running.graph_number == 0 && !self.ask_before_changes().await {
             let end = self.shutdown.end(EXIT_FAILED);
-            return self.feed_all(end).await;
+            return self.feed_if_some(end).await;
         }
         if self.uses_ledger() {
             let inputs = Inputs { owners, conditions: self.undo_conditions() };

@@ -3,7 +3,7 @@
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::runs::{RunEnd, run_blocking};
+use super::run::{RunEnd, run_blocking};
 use quorate_kinds::kind::Context;
 use quorate_machine::staged::{self, BATCH, Staged};
 

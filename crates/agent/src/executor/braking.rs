@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::Executor;
-use super::runs::RunEnd;
+use super::run::RunEnd;
 use quorate_base::events::Cause;
 use quorate_base::ident::ResourceId;
 use quorate_engine::graph::catalog;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
-use super::runs::{AsyncRun, RunEnd};
+use super::run::{AsyncRun, RunEnd};
 use quorate_base::task;
 use quorate_kinds::kind::EditGroup;
 
@@ -90,9 +90,9 @@ async fn try_group(mut runs: Vec<AsyncRun>) -> Result<Vec<RunEnd>, Vec<AsyncRun>
     let group = Arc::new(EditGroup::default());
     let mut attempts = Vec::with_capacity(runs.len());
     for run in &mut runs {
-        run.context.edits = Some(group.clone());
+        run.ready.context.edits = Some(group.clone());
         attempts.push(run.attempt().await);
-        run.context.edits = None;
+        run.ready.context.edits = None;
     }
     if group.write() {
         return Ok(runs.into_iter().zip(attempts).map(|(run, it)| run.finish(it)).collect());
@@ -100,7 +100,7 @@ async fn try_group(mut runs: Vec<AsyncRun>) -> Result<Vec<RunEnd>, Vec<AsyncRun>
 
     // The attempts have replaced nothing after all.
     for run in &runs {
-        run.context.outbox.take_all();
+        run.ready.context.outbox.take_all();
     }
     Err(runs)
 }

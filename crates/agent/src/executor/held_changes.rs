@@ -4,8 +4,8 @@
 //! bring another way into the host. Only then is it held.
 
 use super::Executor;
+use super::run::RunEnd;
 use super::run_queue::QueuedRun;
-use super::runs::RunEnd;
 use quorate_base::events::{Action, Event, Kind, journal};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;

@@ -3,7 +3,7 @@
 //! [`HeldRuns`]: quorate_services::HeldRuns
 
 use super::Executor;
-use super::runs::RunEnd;
+use super::run::RunEnd;
 use quorate_base::ident::ResourceId;
 use quorate_engine::scheduler::Event;
 use quorate_services::{EndedRun, RunFate};

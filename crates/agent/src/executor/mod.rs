@@ -1,9 +1,17 @@
-//! Runs the graph: sends this machine's events to the engine, and carries out the engine's
-//! commands.
+//! Runs the graph on this machine. The event loop passes each graph to [`Executor::run_graph`].
+//!
+//! The *engine* decides when each resource runs, but does no I/O. [`Executor::feed`] sends it an
+//! event, and carries out the [`commands`] that it returns: [`watching`] sets the watches that
+//! detect drift, and [`starting`] starts runs. A *run* checks one resource and changes it if
+//! needed. Its result comes back through [`Executor::next`], and is the engine's next event.
+//!
+//! A *vertex* is a resource in one version of the graph.
 
 mod batch;
 mod braking;
 mod causes;
+mod clock;
+mod commands;
 pub(crate) mod disk_sync;
 mod edit_groups;
 mod failed_changes;
@@ -18,15 +26,18 @@ mod pending_refreshes;
 mod prerequisites;
 pub(crate) mod received;
 mod retries;
+pub(crate) mod run;
 mod run_queue;
 pub(crate) mod runs;
 mod safeguards;
+mod starting;
+mod surroundings;
 pub(crate) mod threads;
 mod trial_runs;
 mod unrefreshed;
+mod watching;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,47 +46,42 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use self::causes::Causes;
+pub(super) use self::clock::{Clock, since_1970};
 use self::disk_sync::{DiskSync, Synced};
 use self::failed_changes::FailedChanges;
 use self::log_once::LoggedResults;
 use self::monitoring::Monitors;
-use self::prerequisites::{Obstacle, Prerequisites};
-use self::received::{ReceivedValues, ResourceForRun};
-use self::run_queue::QueuedRun;
-use self::runs::{RunEnd, Runs};
+use self::prerequisites::Prerequisites;
+use self::received::ReceivedValues;
+use self::run::RunEnd;
+use self::runs::Runs;
 use self::safeguards::Safeguards;
+pub(super) use self::surroundings::RunSurroundings;
 use self::trial_runs::TrialRuns;
 use self::unrefreshed::{ChangeReviews, ReviewedRun};
+use self::watching::next_path_events;
 use super::copies::Copies;
 use super::event_loop::services::recall_services;
 use super::settings::Settings;
-use super::watch::vertices::{WatchNews, Watches};
+use super::watch::vertices::Watches;
 use super::watch::{CommandEvents, FileWatcherError, WatchEvent};
-use quorate_base::events::Cause;
-use quorate_base::ident::{HostName, ResourceId};
+use quorate_base::ident::ResourceId;
 use quorate_base::metrics::Counters;
-use quorate_base::spec::Fields;
 use quorate_base::store::follow::FollowEvent;
-use quorate_base::store::{Change, Store};
-use quorate_engine::graph::{Graph, catalog};
-use quorate_engine::scheduler::brake::{Brake, Start};
+use quorate_engine::graph::Graph;
+use quorate_engine::scheduler::brake::Brake;
 use quorate_engine::scheduler::{Command, Engine, Event, Options, VertexId};
 use quorate_exchange::exports::{Address, Export};
-use quorate_kinds::kind::{Context, InGraph, Notes, PathsInGraph, SentValues, Vertex, Watch};
+use quorate_kinds::kind::{Notes, PathsInGraph, Vertex};
 use quorate_kinds::ledger::Ledger;
-use quorate_machine::directory::OpenDirectories;
 use quorate_machine::kernel_file::KernelFile;
-use quorate_services::{HostServices, RunTerms};
-
-/// How many file events are handled in one batch, and how many watches are added in one batch.
-/// Batches keep the cost per path small. After each batch of events, the agent's loop checks its
-/// other event sources.
-const BATCH: usize = 256;
+use quorate_services::HostServices;
 
 /// The running graph, its engine, and everything that its resources need.
 pub(super) struct Executor {
     pub(super) engine: Engine,
     pub(super) services: HostServices,
+    /// Slows down resources that keep triggering each other, or that fight another program.
     pub(super) brake: Brake,
     pub(super) running: RunningGraph,
     pub(super) watches: Watches,
@@ -91,15 +97,19 @@ pub(super) struct Executor {
     failures: retries::Failures,
     reviews: ChangeReviews,
     prerequisites: Prerequisites,
+    /// Why each resource runs next.
     pub(super) causes: Causes,
+    /// Backups of replaced content that the agent had not written, such as hand edits.
     pub(super) copies: Copies,
     pub(super) safeguards: Safeguards,
+    /// The runs around which a deploy on trial (commit-confirm) checks the store.
     pub(super) trial_runs: TrialRuns,
     /// The sealed exports whose values are among the secrets of this host.
     pub(super) opened_exports: BTreeMap<Address, Arc<Export>>,
     /// Whether the agent exits once it has converged. It then makes no default retries.
     is_single_run: bool,
     sources: EventSources,
+    /// The values that resources have received through `recv`.
     received: ReceivedValues,
     logged: LoggedResults,
     /// With `--durable`, tracks the changes that are not on the disks yet.
@@ -117,59 +127,8 @@ pub(super) struct RunningGraph {
     pub(super) graph_number: u64,
     /// The time when the graph was applied, in Unix time.
     pub(super) since: Duration,
+    /// The paths that the graph manages.
     paths: PathsInGraph,
-}
-
-/// The agent's start time, on the monotonic clock and on the system clock.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Clock {
-    pub(super) start: Instant,
-    /// The agent's start time, in Unix time.
-    pub(super) start_unix: Duration,
-}
-
-impl Clock {
-    /// Records the current time as the start.
-    pub(super) fn new() -> Self {
-        Clock { start: Instant::now(), start_unix: since_1970() }
-    }
-}
-
-/// The current Unix time.
-pub(super) fn since_1970() -> Duration {
-    std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default()
-}
-
-/// The data that resources need while they run, such as the host name and the store. The other
-/// parts of the agent keep this data up to date.
-#[derive(Clone)]
-pub(super) struct RunSurroundings {
-    pub(super) host: HostName,
-    /// The labels of this host, once they are known.
-    pub(super) labels: Option<Arc<BTreeMap<String, String>>>,
-    pub(super) state_dir: Arc<Path>,
-    /// The store. It rejects writes if this host is decommissioned.
-    pub(super) store: Arc<dyn Store>,
-    /// Whether the graph includes everything that this host collects from other hosts.
-    pub(super) is_graph_whole: bool,
-    /// Whether `purge` can safely remove every file that is not in the graph. False if previously
-    /// collected resources might be missing from the graph.
-    pub(super) is_graph_sure: bool,
-}
-
-impl RunSurroundings {
-    /// The context for a dry run of the resource `id`.
-    pub(super) fn dry_context(
-        &self,
-        graph: &Arc<Graph>,
-        id: &ResourceId,
-        managed: PathsInGraph,
-    ) -> Context {
-        let in_graph = InGraph { id: id.clone(), graph: graph.clone(), notes: Default::default() };
-        let (store, host) = (self.store.clone(), self.host.clone());
-        let context = Context::dry(store, host, self.state_dir.clone(), in_graph);
-        Context { labels: self.labels.clone(), managed, ..context }
-    }
 }
 
 /// The sources of events from this machine and from the store.
@@ -226,11 +185,14 @@ pub(super) enum ExecutorEvent {
     RunsEnded(Vec<RunEnd>),
     /// Runs that have changed files, with the warnings about services that miss the change.
     RunsReviewed(Vec<ReviewedRun>),
+    /// Watches have reported possible drift.
     Touched(Vec<WatchEvent>),
     WatcherEnded,
-    /// The mounts have changed while one was missing.
+    /// The mounts have changed, and a resource was waiting for a missing mount.
     Mounts,
+    /// An event from the watch on the keys that resources manage in the store.
     Keys(FollowEvent),
+    /// A disk sync has finished.
     Synced(Synced),
     /// The health of a probe, a service or a job has changed.
     Health,
@@ -248,11 +210,13 @@ impl Executor {
         let converged_after = settings.converged.map(|converged| converged.after);
         let mut engine = Engine::new(Options { converged_after });
         let notes = Notes::default();
+
         // This comes first, because the next step forgets the interrupted refreshes.
         let services = recall_services(&surroundings.host, &surroundings.state_dir, settings.noop);
         if !settings.noop {
             pending_refreshes::inherit(&mut engine, &notes, &surroundings.state_dir);
         }
+
         Executor {
             engine,
             services,
@@ -285,51 +249,122 @@ impl Executor {
         }
     }
 
+    /// Replaces the running graph. If resources may leave, call `pass_on_refreshes` first.
+    pub(super) async fn run_graph(&mut self, graph: Arc<Graph>) {
+        // Freeing a large graph takes time. Keep the old graph until this function returns, so that
+        // the changed resources start first.
+        let _old_graph = std::mem::replace(&mut self.running.graph, graph.clone());
+        let graph_for_paths = graph.clone();
+        let graph_for_copies = graph.clone();
+        self.running.paths = PathsInGraph::new(move || graph_for_paths.managed_paths())
+            .with_copies(move || graph_for_copies.copied_directories());
+
+        // The engine starts runs at once, so all other parts must know the graph before it does.
+        self.prerequisites.mounts.expire();
+        self.safeguards.take_graph(&graph);
+        self.trial_runs.take_graph(&graph);
+        self.monitor_recorded_probes();
+        self.services.held.take_graph(&graph);
+        self.running.graph_number += 1;
+        self.causes.graph(self.running.graph_number);
+        self.running.since = since_1970();
+
+        self.feed(Event::Graph(graph)).await;
+    }
+
+    /// Sends an event to the engine, and carries out all resulting commands. A command can cause
+    /// further events, which the engine also receives before this function returns.
+    pub(super) async fn feed(&mut self, event: Event) {
+        self.announce_event(&event);
+
+        // The first event bypasses the queue, which then rarely has to allocate.
+        let mut next_event = Some(event);
+        let mut queue = VecDeque::new();
+        while let Some(event) = next_event {
+            let now = self.now();
+            let mut to_watch = Vec::new();
+            for command in self.engine.step(now, event) {
+                if let Command::Watch(vertex) = command {
+                    to_watch.push(vertex);
+                } else if let Some(reply) = self.execute_command(command).await {
+                    queue.push_back(reply);
+                }
+            }
+            if !to_watch.is_empty() {
+                queue.extend(self.watch_vertices(&to_watch).await);
+            }
+
+            // Once the engine has all events, check the runs that wait for a prerequisite.
+            if !self.prerequisites.parked.is_empty() && queue.is_empty() {
+                queue.extend(Box::pin(self.resume_parked()).await);
+            }
+            next_event = queue.pop_front();
+        }
+    }
+
+    /// Passes a request to stop or to retry on to the parts outside the engine.
+    fn announce_event(&mut self, event: &Event) {
+        match event {
+            Event::Stop | Event::Hurry => {
+                self.engine_says.is_ending = true;
+                self.services.held.end();
+                self.notes.announce_stop();
+            }
+            Event::Revive => {
+                self.brake.revive(self.now(), |_| true);
+                self.monitors.retry();
+                self.failures.revive();
+            }
+            _ => {}
+        }
+    }
+
     /// Waits for the next event. Dropping the future loses no event.
     pub(super) async fn next(&mut self) -> ExecutorEvent {
         let EventSources { paths, commands, keys, .. } = &mut self.sources;
-        let mounts =
+        let mounts_changed =
             OptionFuture::from(self.prerequisites.mount_changes.as_ref().map(KernelFile::changed));
         tokio::select! {
             Ok(()) = self.monitors.changes.changed() => ExecutorEvent::Health,
-            Some(()) = mounts => ExecutorEvent::Mounts,
+            Some(()) = mounts_changed => ExecutorEvent::Mounts,
             ended = self.runs.next() => ExecutorEvent::RunsEnded(ended),
             Some(reviewed) = self.reviews.next() => ExecutorEvent::RunsReviewed(reviewed),
-            touched = touched_paths(paths) => match touched {
+            touched = next_path_events(paths) => match touched {
                 Some(touched) => ExecutorEvent::Touched(touched),
                 None => ExecutorEvent::WatcherEnded,
             },
             touched = commands.recv() => ExecutorEvent::Touched(vec![touched]),
-            Some(follow) = keys.recv() => ExecutorEvent::Keys(follow),
+            Some(event) = keys.recv() => ExecutorEvent::Keys(event),
             synced = DiskSync::next(&mut self.disk_sync) => ExecutorEvent::Synced(synced),
         }
     }
 
-    /// Handles an event. [`Executor::take_news`] then returns any results that concern other parts
-    /// of the agent.
-    pub(super) async fn take(&mut self, event: ExecutorEvent) {
+    /// Handles an event from [`Executor::next`]. [`Executor::take_news`] then returns any results
+    /// that concern other parts of the agent.
+    pub(super) async fn handle_event(&mut self, event: ExecutorEvent) {
         match event {
-            ExecutorEvent::RunsEnded(all) => {
-                for ended in self.review_changed_files(all) {
+            ExecutorEvent::RunsEnded(runs) => {
+                // Runs that need a review come back later, as `RunsReviewed`.
+                for ended in self.review_changed_files(runs) {
                     self.run_ended(ended).await;
                 }
-                self.go_on_after_runs().await;
+                self.resume_waiting_work().await;
             }
-            ExecutorEvent::RunsReviewed(all) => {
-                for reviewed in all {
+            ExecutorEvent::RunsReviewed(runs) => {
+                for reviewed in runs {
                     self.reviewed_run_ended(reviewed).await;
                 }
-                self.go_on_after_runs().await;
+                self.resume_waiting_work().await;
             }
             ExecutorEvent::Health => self.review_health().await,
             ExecutorEvent::Mounts => {
                 self.prerequisites.mount_changes = None;
                 self.try_refused_again().await;
             }
-            ExecutorEvent::Touched(all) => {
+            ExecutorEvent::Touched(events) => {
                 self.prerequisites.mounts.expire();
-                for touched in all {
-                    self.touched(touched).await;
+                for event in events {
+                    self.handle_watch_event(event).await;
                 }
             }
             ExecutorEvent::WatcherEnded => {
@@ -337,15 +372,74 @@ impl Executor {
                 tracing::error!("{}", FileWatcherError::Ended);
                 self.news.has_watcher_ended = true;
             }
-            ExecutorEvent::Keys(follow) => self.keys_changed(&follow).await,
+            ExecutorEvent::Keys(event) => self.handle_key_event(&event).await,
             ExecutorEvent::Synced(synced) => self.synced(synced),
         }
     }
 
-    async fn go_on_after_runs(&mut self) {
+    /// Continues with the queued runs and the delayed events, after some runs have ended.
+    async fn resume_waiting_work(&mut self) {
         self.start_more().await;
         self.release_events().await;
         self.review_health().await;
+    }
+
+    /// The time when the next timer is due.
+    pub(super) fn next_due(&self) -> Option<Instant> {
+        let brake_due = self.brake.next_due().map(|due| self.clock.start + due.0);
+        [self.engine_says.wake_at, self.watches.next_tick(), brake_due].into_iter().flatten().min()
+    }
+
+    /// Handles all timers that are due.
+    pub(super) async fn handle_timers(&mut self, now: Instant) {
+        self.news.is_graph_file_touched |= self.watches.source_due(now);
+        self.prerequisites.mounts.expire();
+        for vertex in self.watches.due(now) {
+            self.feed(Event::Touched(vertex)).await;
+        }
+        self.release_events().await;
+
+        if self.engine_says.wake_at.is_some_and(|due| due <= now) {
+            self.engine_says.wake_at = None;
+            self.feed(Event::Due).await;
+        }
+    }
+
+    /// Reruns the resources that need to know which paths the graph manages, such as a directory
+    /// with `purge`.
+    pub(super) async fn managed_paths_changed(&mut self) {
+        self.touch_all(|vertex| vertex.resource.depends_on_managed_paths()).await;
+    }
+
+    /// Updates the labels of this host. Resources that depend on them run again.
+    pub(super) async fn take_labels(&mut self, labels: &BTreeMap<String, String>) {
+        if self.surroundings.labels.as_deref() != Some(labels) {
+            self.surroundings.labels = Some(Arc::new(labels.clone()));
+            self.touch_all(|vertex| vertex.resource.depends_on_labels()).await;
+        }
+    }
+
+    /// Runs the chosen resources again.
+    pub(super) async fn touch_all(&mut self, is_chosen: impl Fn(&Vertex) -> bool) {
+        let chosen = self.running.graph.vertices.values().filter(|vertex| is_chosen(vertex));
+        let resources: BTreeSet<&ResourceId> = chosen.map(|vertex| &vertex.id).collect();
+        let in_engine = self.engine.vertices().map(|vertex| vertex.id);
+        let vertices: Vec<VertexId> =
+            in_engine.filter(|id| resources.contains(&id.resource)).cloned().collect();
+
+        for vertex in vertices {
+            self.causes.expect(&vertex.resource, self.causes.input);
+            self.brake.grant(&vertex.resource);
+            self.feed(Event::Touched(vertex)).await;
+        }
+    }
+
+    /// Gives up on the resources that are still running, so that the agent can exit.
+    pub(super) fn abandon_runs(&mut self) {
+        let names: Vec<String> =
+            self.engine.running().map(|vertex| vertex.resource.to_string()).collect();
+        tracing::error!(resources = %names.join(", "), "exiting while resources are still running");
+        self.engine_says.has_stopped = true;
     }
 
     /// Returns the events recorded since the last call.
@@ -366,8 +460,8 @@ impl Executor {
 
     /// Sets the list of collected resources that are being removed, and discards the previous list.
     /// Once a listed resource is gone from this host, its ID appears in [`ExecutorNews::removed`].
-    pub(super) fn report_removals(&mut self, of: BTreeSet<ResourceId>) {
-        self.awaited.removals = of;
+    pub(super) fn report_removals(&mut self, removals: BTreeSet<ResourceId>) {
+        self.awaited.removals = removals;
     }
 
     /// Whether the engine was asked to stop and has no runs left.
@@ -379,405 +473,4 @@ impl Executor {
     pub(super) fn is_quiet(&self) -> bool {
         self.engine_says.is_quiet && self.brake.waiting().next().is_none()
     }
-
-    /// The time when the next timer is due.
-    pub(super) fn next_due(&self) -> Option<Instant> {
-        let braked = self.brake.next_due().map(|due| self.clock.start + due.0);
-        [self.engine_says.wake_at, self.watches.next_tick(), braked].into_iter().flatten().min()
-    }
-
-    /// Handles all timers that are due.
-    pub(super) async fn time_came(&mut self, now: Instant) {
-        self.news.is_graph_file_touched |= self.watches.source_due(now);
-        self.prerequisites.mounts.expire();
-        for vertex in self.watches.due(now) {
-            self.feed(Event::Touched(vertex)).await;
-        }
-        self.release_events().await;
-        if self.engine_says.wake_at.is_some_and(|at| at <= now) {
-            self.engine_says.wake_at = None;
-            self.feed(Event::Due).await;
-        }
-    }
-
-    /// Gives up on the resources that are still running, so that the agent can exit.
-    pub(super) fn abandon(&mut self) {
-        let left = self.engine.running().map(|one| one.resource.to_string());
-        let left: Vec<String> = left.collect();
-        tracing::error!(resources = %left.join(", "), "exiting while resources are still running");
-        self.engine_says.has_stopped = true;
-    }
-
-    /// Sends an event to the engine, and carries out all resulting commands.
-    pub(super) async fn feed(&mut self, event: Event) {
-        if matches!(event, Event::Stop | Event::Hurry) {
-            self.engine_says.is_ending = true;
-            self.services.held.end();
-            self.notes.announce_stop();
-        }
-        if matches!(event, Event::Revive) {
-            self.brake.revive(self.now(), |_| true);
-            self.monitors.retry();
-            self.failures.revive();
-        }
-        let mut first = Some(event);
-        let mut events = VecDeque::new();
-        while let Some(event) = first.take().or_else(|| events.pop_front()) {
-            let now = self.now();
-            let mut to_watch = Vec::new();
-            for command in self.engine.step(now, event) {
-                match command {
-                    Command::Watch(vertex) => to_watch.push(vertex),
-                    command => events.extend(self.execute(command).await),
-                }
-            }
-            if !to_watch.is_empty() {
-                events.extend(self.arm_all(&to_watch).await);
-            }
-            if !self.prerequisites.parked.is_empty() && events.is_empty() {
-                events.extend(Box::pin(self.resume_parked()).await);
-            }
-        }
-    }
-
-    /// Replaces the running graph. If resources may leave, call `pass_on_refreshes` first.
-    pub(super) async fn run_graph(&mut self, graph: Arc<Graph>) {
-        // Freeing a large graph takes time. Keep the old graph until this function returns, so that
-        // the changed resources start first.
-        let _old = std::mem::replace(&mut self.running.graph, graph.clone());
-        let (managing, copying) = (graph.clone(), graph.clone());
-        self.running.paths = PathsInGraph::new(move || managing.managed_paths())
-            .with_copies(move || copying.copied_directories());
-        self.prerequisites.mounts.expire();
-        self.safeguards.take_graph(&graph);
-        self.trial_runs.take_graph(&graph);
-        self.monitor_recorded_probes();
-        self.services.held.take_graph(&graph);
-        self.running.graph_number += 1;
-        self.causes.graph(self.running.graph_number);
-        self.running.since = since_1970();
-        self.feed(Event::Graph(graph)).await;
-    }
-
-    /// Reruns the resources that need to know which paths the graph manages, such as a directory
-    /// with `purge`.
-    pub(super) async fn managed_paths_changed(&mut self) {
-        self.touch_all(|one| one.resource.depends_on_managed_paths()).await;
-    }
-
-    /// Updates the labels of this host. Resources that depend on them run again.
-    pub(super) async fn take_labels(&mut self, labels: &BTreeMap<String, String>) {
-        if self.surroundings.labels.as_deref() != Some(labels) {
-            self.surroundings.labels = Some(Arc::new(labels.clone()));
-            self.touch_all(|one| one.resource.depends_on_labels()).await;
-        }
-    }
-
-    /// Runs the chosen resources again.
-    pub(super) async fn touch_all(&mut self, chosen: impl Fn(&Vertex) -> bool) {
-        let in_graph = self.running.graph.vertices.values().filter(|one| chosen(one));
-        let wanted: BTreeSet<&ResourceId> = in_graph.map(|one| &one.id).collect();
-        let vertices = self.engine.vertices().map(|one| one.id);
-        let all: Vec<VertexId> =
-            vertices.filter(|id| wanted.contains(&id.resource)).cloned().collect();
-        for vertex in all {
-            self.causes.expect(&vertex.resource, self.causes.input);
-            self.brake.grant(&vertex.resource);
-            self.feed(Event::Touched(vertex)).await;
-        }
-    }
-
-    async fn touched(&mut self, touched: WatchEvent) {
-        if touched.unclosed {
-            return self.written(touched.id).await;
-        }
-        if Watches::is_source(touched.id) {
-            self.watches.take_source_event(touched.id, touched.error, Instant::now());
-            // The graph file may be a symlink with a new target. Watch that target before the agent
-            // reads the file, so that no change is missed.
-            self.watches.follow_links().await;
-            self.news.is_graph_file_touched = true;
-            return;
-        }
-        let Some(news) = self.watches.take_event(touched) else { return };
-        let WatchNews { vertex, watching, happened } = news;
-        if let Some(error) = watching {
-            warn_unwatched(&vertex, error.as_ref());
-            self.feed(Event::Watching { vertex: vertex.clone(), error }).await;
-        }
-        if happened && self.failed_changes.admits_event(&vertex) {
-            self.wake(vertex, Event::Touched).await;
-        }
-    }
-
-    /// Handles a write to a file that another program still has open. A truncation counts as a
-    /// write.
-    ///
-    /// If a resource manages the file's content, this method notifies the engine immediately. If a
-    /// resource only reads the file, that resource waits until the other program has finished
-    /// writing.
-    async fn written(&mut self, watch: u64) {
-        const CONTENT: [&str; 4] = ["content", "source", "fragments", "template"];
-        let Some(vertex) = self.watches.managing(watch).cloned() else { return };
-        let manages_content = |one: &Arc<Vertex>| {
-            let has = |field: &&str| one.fields.contains_key(field);
-            one.resource.hints().path.is_some()
-                && (CONTENT.iter().any(has) || !one.receives.is_empty())
-        };
-        if self.engine.vertex(&vertex).is_some_and(manages_content) {
-            self.wake(vertex, Event::Written).await;
-        }
-    }
-
-    async fn keys_changed(&mut self, follow: &FollowEvent) {
-        let touched: Vec<VertexId> = match follow {
-            FollowEvent::Reset(_) => self.watches.of_any_key().into_iter().collect(),
-            // The store is available again. Run all resources that watch keys, since they may have
-            // failed during the outage.
-            FollowEvent::Changes(_) if std::mem::take(&mut self.sources.is_store_lost) => {
-                self.watches.of_any_key().into_iter().collect()
-            }
-            FollowEvent::Changes(batch) => batch
-                .changes
-                .iter()
-                .flat_map(|change| match change {
-                    Change::Put(entry) => self.watches.of_key(&entry.key),
-                    Change::Delete { key } => self.watches.of_key(key),
-                })
-                .collect(),
-            FollowEvent::Lost(_) => {
-                self.sources.is_store_lost = true;
-                Vec::new()
-            }
-        };
-        for vertex in touched {
-            self.wake(vertex, Event::Touched).await;
-        }
-    }
-
-    /// Sets the watches of these vertices in batches. None of the vertices starts to run until the
-    /// last batch is done. With ten thousand files, delaying the runs saves 9 MiB of memory.
-    async fn arm_all(&mut self, vertices: &[VertexId]) -> Vec<Event> {
-        self.watches.reserve(vertices.len());
-        let mut events = Vec::with_capacity(vertices.len());
-        for some in vertices.chunks(BATCH) {
-            let mut varying = Vec::new();
-            let wanted = some.iter().filter_map(|vertex| {
-                let found = self.engine.vertex(vertex)?;
-                let polled = found.meta.poll.is_some();
-                found.resource.recall_secrets(&found.id, &self.surroundings.state_dir);
-                let watches = if polled { Vec::new() } else { found.resource.watches() };
-                if found.resource.watches_vary() {
-                    varying.push((vertex, watches.clone()));
-                }
-                Some((vertex.clone(), watches))
-            });
-            let wanted = wanted.collect();
-            events.extend(self.arm(wanted).await);
-            for (vertex, watches) in varying {
-                self.watches.remember(vertex, watches);
-            }
-        }
-        events
-    }
-
-    async fn arm(&mut self, wanted: Vec<(VertexId, Vec<Watch>)>) -> Vec<Event> {
-        if wanted.is_empty() {
-            return Vec::new();
-        }
-        let answers = self.watches.add_all(wanted, Instant::now()).await;
-        let answers = answers.into_iter().map(|(vertex, result)| {
-            let error = result.err();
-            warn_unwatched(&vertex, error.as_ref());
-            Event::Watching { vertex, error }
-        });
-        answers.collect()
-    }
-
-    async fn execute(&mut self, command: Command) -> Option<Event> {
-        match command {
-            // `feed` collects these commands and sets the watches in batches.
-            Command::Watch(_) => {}
-            Command::Unwatch(vertex) => {
-                self.watches.remove(&vertex).await;
-                self.received.forget(&vertex);
-                self.prerequisites.refused.remove(&vertex);
-                self.failed_changes.forget(&vertex);
-                self.brake.forget(self.now(), &vertex.resource);
-                if !self.running.graph.vertices.contains_key(&vertex.resource) {
-                    self.logged.forget(&vertex.resource);
-                    self.notes.forget(&vertex.resource);
-                    self.failures.forget(&vertex.resource);
-                    self.causes.take(&vertex.resource);
-                }
-            }
-            Command::Run { vertex, run, refresh, received } => {
-                if self.awaited.reports_starts {
-                    self.awaited.started.push(vertex.resource.clone());
-                }
-                return self.start_or_queue(QueuedRun { vertex, run, refresh, received }).await;
-            }
-            Command::Cancel { vertex, run } => {
-                // The engine cancels a run for two reasons: the run has timed out, or the agent is
-                // stopping. Record a timeout only in the first case.
-                let limit = self.engine.vertex(&vertex).and_then(|one| one.meta.timeout);
-                let late = limit.filter(|_| !self.engine_says.is_ending);
-                self.runs.late.extend(late.map(|limit| (run, limit)));
-                return self.cancel(run);
-            }
-            // If the wake-up time is too far ahead for the clock to represent, set no timer.
-            Command::WakeAt(at) => {
-                self.engine_says.wake_at = self.clock.start.checked_add(at.0);
-            }
-            Command::Converged(quiet) => self.engine_says.is_quiet = quiet,
-            Command::Stopped => self.engine_says.has_stopped = true,
-        }
-        None
-    }
-
-    /// Starts a run, after filling in the values that the resource receives through `recv`. If
-    /// these values are invalid, returns an event that reports the run as failed.
-    ///
-    /// A received value can change which path the resource must watch. This method then replaces
-    /// the resource's watch. If the old or the new watch has an error, the method returns an
-    /// `Event::Watching`. That event clears the old error or reports the new one.
-    async fn start(&mut self, queued: QueuedRun) -> Option<Event> {
-        let QueuedRun { vertex, run, refresh, received } = queued;
-        if let Err(why) = self.begin_attempt(&vertex) {
-            return Some(Event::Finished { vertex, run, result: Err(why), sent: Fields::new() });
-        }
-        let may_change = self.services.held.may_change(&mut self.engine, &vertex, run);
-        let found = self.engine.vertex(&vertex)?;
-        let mut apply = may_change && !found.meta.noop;
-        let polled = found.meta.poll.is_some();
-        let is_ordered = apply && found.meta.autoedge;
-        let kept = (!received.is_empty()).then(|| received.clone());
-        let (timeout, within) = (found.meta.timeout, found.origin.within());
-        let ResourceForRun { result, rearm } = self.received.resource(&vertex, found, received);
-        let resource = match result {
-            Ok(resource) => resource,
-            Err(why) => {
-                let result = Err(why);
-                self.log_result(&vertex, &result, refresh, &[]);
-                return Some(Event::Finished { vertex, run, result, sent: Fields::new() });
-            }
-        };
-        if !found.receives.is_empty() {
-            let none = Fields::new();
-            let received = kept.as_ref().unwrap_or(&none);
-            self.monitors.follow(&found.id, &found.fields, Some(received), &*resource);
-        }
-        let recorder = self.safeguards.recorder(found);
-        let guarded = self.safeguards.guarded(found, &resource);
-        if is_ordered && let Some(Obstacle { why, may_pass }) = self.obstacle(&vertex, &*resource) {
-            if may_pass {
-                self.notes.set(&vertex.resource, Some(why));
-                let received = kept.unwrap_or_default();
-                self.prerequisites.parked.push(QueuedRun { vertex, run, refresh, received });
-                return None;
-            }
-            self.prerequisites.checking.insert(run, why);
-            apply = false;
-        }
-        if rearm {
-            self.causes.expect(&vertex.resource, Cause::Refresh);
-        }
-        let RunTerms { refresh, protected } =
-            self.services.held.start_run(&vertex.resource, run, refresh);
-        if let Some(services) = protected {
-            self.notes.permits().withhold(&vertex.resource, services);
-        }
-        let Start { delay, only_checks } = self.brake_start(&vertex, refresh, &*resource);
-        apply &= !only_checks;
-        // A dry run of the compiler would bring a new catalog too.
-        let is_skipped = only_checks && catalog::is_compiler(&vertex.resource);
-        let guarded = if is_skipped { Some(catalog::outdated()) } else { guarded };
-        let has_moved =
-            || resource.watches_vary() && !self.watches.has_exactly(&vertex, &resource.watches());
-        let is_stale = !polled && (rearm || has_moved());
-        let armed = if is_stale { self.rearm(&vertex, &*resource).await } else { None };
-        let around = &self.surroundings;
-        let managed = self.running.paths.clone();
-        let context = Context {
-            store: around.store.clone(),
-            host: around.host.clone(),
-            labels: around.labels.clone(),
-            state_dir: around.state_dir.clone(),
-            apply,
-            refresh,
-            outbox: SentValues::default(),
-            managed: managed.as_known(around.is_graph_whole).as_sure(around.is_graph_sure),
-            mover: self.watches.mover(&vertex),
-            directories: OpenDirectories::default(),
-            within,
-            recorder: recorder.filter(|_| apply),
-            validation: None,
-            replaces: None,
-            edits: None,
-            in_graph: InGraph {
-                id: vertex.resource.clone(),
-                graph: self.running.graph.clone(),
-                notes: self.notes.clone(),
-            },
-            cancel: tokio_util::sync::CancellationToken::new(),
-        };
-        let (edited, is_guarded) = (resource.edit_group(), guarded.is_some());
-        let resource = guarded.unwrap_or(resource);
-        self.failed_changes.run_starts(&vertex, &*resource);
-        // The delay counts towards the timeout.
-        let delay = timeout.map_or(delay, |timeout| delay.min(timeout / 4));
-        if apply && let Some(checks) = self.checks_around(&vertex.resource, run, refresh, timeout) {
-            self.runs.start_task(vertex, run, resource, context, delay, Some(checks));
-            return armed;
-        }
-        match edited.filter(|_| delay.is_zero()) {
-            Some(file) => self.runs.start_edit(file, is_guarded, vertex, run, resource, context),
-            None => self.runs.start(vertex, run, resource, context, delay),
-        }
-        armed
-    }
-
-    /// Replaces the watches of a vertex. Returns an event if they have failed or work again.
-    async fn rearm(
-        &mut self,
-        vertex: &VertexId,
-        resource: &dyn quorate_kinds::kind::Resource,
-    ) -> Option<Event> {
-        let lost = self.watches.error_of(vertex).is_some();
-        self.watches.remove(vertex).await;
-        let watches = resource.watches();
-        let event = self.arm(vec![(vertex.clone(), watches.clone())]).await.pop();
-        if resource.watches_vary() {
-            self.watches.remember(vertex, watches);
-        }
-        // Notify the engine only if the old or the new watch has an error. A file may change
-        // while the watch is being replaced. Such a change needs no event, because the resource
-        // is about to run and will see it.
-        let news = lost || self.watches.error_of(vertex).is_some();
-        event.filter(|_| news)
-    }
-
-    /// Replaces the watches of a vertex whose run has found new ones.
-    pub(super) async fn watch_again(&mut self, vertex: &VertexId) {
-        if let Some(found) = self.engine.vertex(vertex).cloned()
-            && let Some(event) = self.rearm(vertex, &*found.resource).await
-        {
-            self.feed(event).await;
-        }
-    }
-}
-
-fn warn_unwatched(vertex: &VertexId, error: Option<&String>) {
-    if let Some(why) = error {
-        tracing::warn!(resource = %vertex.resource, error = %why, "cannot watch for changes");
-    }
-}
-
-/// Waits for an event from the file watcher. Returns that event, followed by up to [`BATCH`] events
-/// that are already in the queue. Returns `None` when the watcher ends.
-async fn touched_paths(paths: &mut Option<mpsc::Receiver<WatchEvent>>) -> Option<Vec<WatchEvent>> {
-    let Some(queue) = paths else { return std::future::pending().await };
-    let mut all = vec![queue.recv().await?];
-    all.extend(std::iter::from_fn(|| queue.try_recv().ok()).take(BATCH));
-    Some(all)
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 use super::Executor;
 use super::causes::NotableRun;
 use super::log_once::ResultChange;
-use super::runs::RunEnd;
+use super::run::RunEnd;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 use quorate_engine::scheduler::{self, Event, VertexId};

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::Executor;
-use super::runs::RunEnd;
+use super::run::RunEnd;
 use quorate_base::disk::CHANGES;
 use quorate_base::events::{Action, Event, Kind, journal};
 use quorate_base::ident::ResourceId;

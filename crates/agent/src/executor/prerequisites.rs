@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use self::packages::PackageWaits;
 use super::Executor;
+use super::run::RunEnd;
 use super::run_queue::QueuedRun;
-use super::runs::RunEnd;
 use quorate_engine::scheduler::{Event, RunId, VertexId};
 use quorate_kinds::builtin::mount::awaited::AwaitedMounts;
 use quorate_kinds::builtin::mount::table::MOUNTINFO;

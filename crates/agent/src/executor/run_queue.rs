@@ -64,7 +64,7 @@ impl Executor {
             self.runs.queue.0.push_back(waiting);
             return None;
         }
-        self.start(waiting).await
+        self.start_run(waiting).await
     }
 
     /// Takes runs from the queue and starts them, as long as the thread pool has room.
@@ -81,7 +81,7 @@ impl Executor {
     /// Starts a run that has waited, unless its resource has left the graph.
     pub(super) async fn start_if_current(&mut self, waiting: QueuedRun) -> Option<Event> {
         match self.engine.vertex(&waiting.vertex) {
-            Some(_) => self.start(waiting).await,
+            Some(_) => self.start_run(waiting).await,
             None => Some(self.never_began(waiting)),
         }
     }

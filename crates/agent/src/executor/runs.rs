@@ -1,68 +1,36 @@
-//! Executes resources. Resources that make blocking calls share a small thread pool. Each async
-//! resource runs in its own task.
+//! Executes runs concurrently. [`super::starting`] starts each run here, and the executor collects
+//! the results from [`Runs::next`]. A run takes one of three routes:
+//!
+//! - A resource that makes blocking calls, such as a file, uses a small thread pool. If it *stages*
+//!   a temporary file, it then joins a batch that shares one disk sync ([`super::batch`]).
+//! - Edits of the same file run as a group, which writes the file once ([`super::edit_groups`]).
+//! - Every other run, and every delayed run, gets a task of its own.
 
 use std::collections::BTreeMap;
-use std::panic::AssertUnwindSafe;
-use std::sync::{Arc, Weak};
+use std::sync::Weak;
 
-use futures_util::FutureExt;
 use tokio::task::JoinSet;
-use tokio::time::{Duration, Instant};
+use tokio::time::Duration;
 use tokio_util::sync::CancellationToken;
-use tracing::Instrument;
 
 use super::batch::{Batches, StagedRun};
 use super::edit_groups::{EditGroups, WaitingEdit};
+use super::run::{AsyncRun, ReadyRun, RunEnd, run_blocking, run_span};
 use super::run_queue::{READY, RunQueue};
 use super::threads::pool::Pool;
 use super::threads::relay::LoopPoll;
 use crate::deploys::RunChecks;
-use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
-use quorate_base::task;
-use quorate_engine::scheduler::{RunId, VertexId};
-use quorate_kinds::kind::{Context, Outcome, Resource, Withheld};
+use quorate_engine::scheduler::RunId;
+use quorate_kinds::kind::{Outcome, Withheld};
 use quorate_machine::directory::OpenDirectories;
 use quorate_machine::directory_turn::DirectoryTurns;
-use quorate_machine::replaced::Replaced;
-
-/// The result of a run.
-#[derive(Debug)]
-pub(crate) struct RunEnd {
-    /// The vertex that ran.
-    pub(crate) vertex: VertexId,
-    /// The ID of the run.
-    pub(crate) run: RunId,
-    /// The resource that ran. The graph may have a newer version by now.
-    pub(crate) resource: Arc<dyn Resource>,
-    /// The outcome, or the error.
-    pub(crate) result: Result<Outcome, String>,
-    /// The values that the run sends to other resources.
-    pub(crate) sent: Fields,
-    /// Explains why some values cannot be sent to other resources. For example, a command's output
-    /// may be too long.
-    pub(crate) withheld: Withheld,
-    /// The files whose content the run has replaced.
-    pub(crate) replaced: Vec<Replaced>,
-    /// Whether another resource triggered the run.
-    pub(crate) refreshed: bool,
-    /// How long the run took, excluding any delay before its start.
-    pub(crate) took: Duration,
-    /// The span for log lines about this run.
-    pub(crate) span: tracing::Span,
-}
-
-/// The result of a thread of the pool.
-enum Pooled {
-    Ended(Box<RunEnd>),
-    Staged(Box<StagedRun>),
-}
 
 /// All current runs.
 pub(crate) struct Runs {
     tasks: JoinSet<RunEnd>,
     /// The thread pool for resources that make blocking calls.
-    pool: Pool<Pooled, OpenDirectories>,
+    pool: Pool<PoolResult, OpenDirectories>,
     batches: Batches,
     edits: EditGroups,
     /// The runs that have not been submitted to the pool yet, because it is full.
@@ -70,8 +38,15 @@ pub(crate) struct Runs {
     /// The runs that were cancelled for taking too long, each with the time limit that it exceeded.
     pub(super) late: BTreeMap<RunId, Duration>,
     /// The number of runs that were submitted to the pool and whose results are still outstanding.
-    ready: usize,
-    tokens: BTreeMap<RunId, CancellationToken>,
+    runs_in_pool: usize,
+    cancel_tokens: BTreeMap<RunId, CancellationToken>,
+}
+
+/// The result of a run in the thread pool.
+enum PoolResult {
+    Ended(Box<RunEnd>),
+    /// The run has written a temporary file, which a batch must still sync and put in place.
+    Staged(Box<StagedRun>),
 }
 
 impl Runs {
@@ -85,167 +60,162 @@ impl Runs {
             edits: EditGroups::default(),
             queue: RunQueue::default(),
             late: BTreeMap::new(),
-            ready: 0,
-            tokens: BTreeMap::new(),
+            runs_in_pool: 0,
+            cancel_tokens: BTreeMap::new(),
         }
     }
 
     /// Gives the pool a handle to the agent's event loop, which is a future. When a pool thread
     /// finishes a run, the same thread polls the event loop. This avoids waking another thread to
     /// handle the result.
-    pub(crate) fn set_loop(&self, turn: Weak<dyn LoopPoll>) {
-        self.pool.set_loop(turn);
+    pub(crate) fn set_loop(&self, event_loop: Weak<dyn LoopPoll>) {
+        self.pool.set_loop(event_loop);
     }
 
-    /// Starts a run after `delay`. [`Runs::cancel`] triggers the cancellation token in `context`.
-    pub(crate) fn start(
-        &mut self,
-        vertex: VertexId,
-        run: RunId,
-        resource: Arc<dyn Resource>,
-        mut context: Context,
-        delay: Duration,
-    ) {
-        if delay.is_zero() && resource.blocks() {
-            self.tokens.insert(run, context.cancel.clone());
-            let span = span(&vertex.resource, run);
-            let spare = (vertex.clone(), resource.clone(), span.clone());
-            let job = move |directories: &OpenDirectories| {
-                context.directories = directories.clone();
-                let ended = span.in_scope(|| run_blocking(vertex, run, resource, &context));
-                match directories.staged().and_then(|mut slot| slot.take()) {
-                    Some(file) => {
-                        context.directories = OpenDirectories::default();
-                        Pooled::Staged(Box::new(StagedRun { ended, file, context }))
-                    }
-                    None => Pooled::Ended(Box::new(ended)),
-                }
-            };
-            let submitted = self.pool.submit(run.0, job);
-            self.ready += usize::from(submitted.is_ok());
-            if let Err(error) = submitted {
-                let why = format!(
-                    "cannot start a thread: {error}; raise `ulimit -u`, or `TasksMax=` of the \
-                     systemd unit"
-                );
-                let (vertex, resource, span) = spare;
-                let (sent, took) = (Fields::new(), Duration::ZERO);
-                let (result, refreshed) = (Err(why), false);
-                let (withheld, replaced) = (Withheld::new(), Vec::new());
-                let failed = RunEnd {
-                    vertex,
-                    run,
-                    resource,
-                    result,
-                    sent,
-                    withheld,
-                    replaced,
-                    refreshed,
-                    took,
-                    span,
-                };
-                self.tasks.spawn(std::future::ready(failed));
-            }
-            return;
+    /// Starts a run after `delay`. [`Runs::cancel`] triggers the cancellation token in its context.
+    pub(crate) fn start(&mut self, ready: ReadyRun, delay: Duration) {
+        if delay.is_zero() && ready.resource.blocks() {
+            self.start_in_pool(ready);
+        } else {
+            self.start_task(ready, delay, None);
         }
-        self.start_task(vertex, run, resource, context, delay, None);
     }
 
-    /// Starts a run in a task of its own, between the `checks` of a deploy's trial.
+    fn start_in_pool(&mut self, ready: ReadyRun) {
+        let span = self.register_run(&ready);
+
+        // The job consumes the run, so keep enough to report a job that cannot be submitted.
+        let run = ready.run;
+        let vertex = ready.vertex.clone();
+        let resource = ready.resource.clone();
+        let job_span = span.clone();
+        let job = move |directories: &OpenDirectories| run_in_pool(ready, &job_span, directories);
+        let Err(error) = self.pool.submit(run.0, job) else {
+            self.runs_in_pool += 1;
+            return;
+        };
+
+        // A finished task delivers the failure through `next`, like any other result.
+        self.tasks.spawn(std::future::ready(RunEnd {
+            vertex,
+            run,
+            resource,
+            result: Err(format!(
+                "cannot start a thread: {error}; raise `ulimit -u`, or `TasksMax=` of the \
+                 systemd unit"
+            )),
+            sent: Fields::new(),
+            withheld: Withheld::new(),
+            replaced: Vec::new(),
+            refreshed: false,
+            took: Duration::ZERO,
+            span,
+        }));
+    }
+
+    /// Starts a run in a task of its own. While a deploy is on trial (commit-confirm), the `checks`
+    /// test the connection to the store before and after the run.
     pub(super) fn start_task(
         &mut self,
-        vertex: VertexId,
-        run: RunId,
-        resource: Arc<dyn Resource>,
-        context: Context,
+        ready: ReadyRun,
         delay: Duration,
         checks: Option<RunChecks>,
     ) {
-        let cancel = context.cancel.clone();
-        self.tokens.insert(run, cancel.clone());
-        let span = span(&vertex.resource, run);
-        let task = async move {
+        let span = self.register_run(&ready);
+        let cancel = ready.context.cancel.clone();
+        self.tasks.spawn(async move {
+            // A cancellation only cuts the waits short, because the engine needs a result for
+            // every run.
             cancel.run_until_cancelled(tokio::time::sleep(delay)).await;
             if let Some(checks) = &checks {
                 cancel.run_until_cancelled(checks.before()).await;
             }
+
             let has_begun = !cancel.is_cancelled();
-            let ended = if resource.blocks() {
-                let run = || run_blocking(vertex, run, resource, &context);
-                tokio::task::block_in_place(|| span.in_scope(run))
+            let ended = if ready.resource.blocks() {
+                let call = || run_blocking(ready.vertex, ready.run, ready.resource, &ready.context);
+                tokio::task::block_in_place(|| span.in_scope(call))
             } else {
-                AsyncRun { vertex, run, resource, context, span }.run().await
+                AsyncRun { ready, span }.run().await
             };
+
             if let Some(checks) = &checks {
-                checks.after(has_begun && ended.result != Ok(Outcome::Unchanged)).await;
+                let may_have_changed = has_begun && ended.result != Ok(Outcome::Unchanged);
+                checks.after(may_have_changed).await;
             }
             ended
-        };
-        self.tasks.spawn(task);
+        });
     }
 
-    /// Starts the run of an edit, together with the others of its file.
-    pub(super) fn start_edit(
-        &mut self,
-        file: String,
-        is_guarded: bool,
-        vertex: VertexId,
-        run: RunId,
-        resource: Arc<dyn Resource>,
-        context: Context,
-    ) {
-        self.tokens.insert(run, context.cancel.clone());
-        let (span, file) = (span(&vertex.resource, run), (file, context.within.clone()));
-        let run = AsyncRun { vertex, run, resource, context, span };
-        self.edits.add(file, WaitingEdit { run, is_guarded });
+    /// Adds an edit to the group of its file. The group starts at the next call of [`Runs::next`].
+    pub(super) fn start_edit(&mut self, ready: ReadyRun, file: String, is_guarded: bool) {
+        let span = self.register_run(&ready);
+        let file = (file, ready.context.within.clone());
+        self.edits.add(file, WaitingEdit { run: AsyncRun { ready, span }, is_guarded });
     }
 
-    /// Whether the pool takes another run.
+    /// Makes a run cancellable, and returns the span for its log lines.
+    fn register_run(&mut self, ready: &ReadyRun) -> tracing::Span {
+        self.cancel_tokens.insert(ready.run, ready.context.cancel.clone());
+        run_span(&ready.vertex.resource, ready.run)
+    }
+
+    /// Whether the pool can take another run.
     pub(super) fn has_room(&self) -> bool {
-        self.ready < READY && !self.batches.is_full()
+        self.runs_in_pool < READY && !self.batches.is_full()
     }
 
-    /// Cancels a run.
+    /// Cancels a run. Its result still arrives through [`Runs::next`].
     pub(crate) fn cancel(&self, run: RunId) {
-        if let Some(token) = self.tokens.get(&run) {
+        if let Some(token) = self.cancel_tokens.get(&run) {
             token.cancel();
             self.pool.run_now(run.0);
         }
     }
 
-    /// Waits until a run has ended or has left the pool, and returns the results.
+    /// Waits until a run has ended or has left the pool, and returns the results. The list is empty
+    /// if runs have only moved from the pool to a batch. Dropping the future loses no result.
     pub(crate) async fn next(&mut self) -> Vec<RunEnd> {
-        self.batches.start(!self.queue.is_empty());
+        self.start_next_batch();
         let ended = loop {
             tokio::select! {
-                all = self.pool.finished() => {
-                    self.ready = self.ready.saturating_sub(all.len());
-                    let mut ended = Vec::with_capacity(all.len());
-                    for one in all {
-                        match one {
-                            Pooled::Ended(one) => ended.push(*one),
-                            Pooled::Staged(run) => self.batches.add(*run),
-                        }
-                    }
-                    break ended;
-                }
+                results = self.pool.finished() => break self.take_pool_results(results),
                 ended = self.batches.finished() => {
                     // The disk works on the next batch while the loop handles these results.
-                    self.batches.start(!self.queue.is_empty());
+                    self.start_next_batch();
                     break ended;
                 }
                 ended = self.edits.finished() => break ended,
-                // An aborted task has no result.
-                one = self.tasks.join_next(), if !self.tasks.is_empty() => {
-                    if let Some(Ok(one)) = one {
-                        break vec![one];
+                joined = self.tasks.join_next(), if !self.tasks.is_empty() => {
+                    // An aborted task has no result.
+                    if let Some(Ok(ended)) = joined {
+                        break vec![ended];
                     }
                 }
             }
         };
-        ended.iter().for_each(|finished| {
-            self.tokens.remove(&finished.run);
-        });
+
+        for finished in &ended {
+            self.cancel_tokens.remove(&finished.run);
+        }
+        ended
+    }
+
+    fn start_next_batch(&mut self) {
+        let more_runs_follow = !self.queue.is_empty();
+        self.batches.start(more_runs_follow);
+    }
+
+    /// Adds the staged runs to the next batch, and returns the runs that have ended.
+    fn take_pool_results(&mut self, results: Vec<PoolResult>) -> Vec<RunEnd> {
+        self.runs_in_pool = self.runs_in_pool.saturating_sub(results.len());
+        let mut ended = Vec::with_capacity(results.len());
+        for result in results {
+            match result {
+                PoolResult::Ended(run) => ended.push(*run),
+                PoolResult::Staged(run) => self.batches.add(*run),
+            }
+        }
         ended
     }
 
@@ -260,123 +230,42 @@ impl Runs {
         self.pool.clear();
         self.batches.clear();
         self.queue = RunQueue::default();
-        self.ready = 0;
+        self.runs_in_pool = 0;
         self.tasks.shutdown().await;
         self.edits.kill().await;
-        self.tokens.clear();
+        self.cancel_tokens.clear();
     }
 }
 
-/// The run of a resource that does not block its thread.
-pub(super) struct AsyncRun {
-    vertex: VertexId,
-    run: RunId,
-    resource: Arc<dyn Resource>,
-    pub(super) context: Context,
-    span: tracing::Span,
-}
+/// Executes a run on a thread of the pool, with the `directories` that this thread keeps open.
+fn run_in_pool(ready: ReadyRun, span: &tracing::Span, directories: &OpenDirectories) -> PoolResult {
+    let ReadyRun { vertex, run, resource, mut context } = ready;
+    context.directories = directories.clone();
+    let ended = span.in_scope(|| run_blocking(vertex, run, resource, &context));
 
-/// What the code of a resource has returned, unless it has panicked, and how long it took.
-type Attempt = (std::thread::Result<Result<Outcome, String>>, Duration);
-
-impl AsyncRun {
-    pub(super) async fn run(self) -> RunEnd {
-        let attempt = self.attempt().await;
-        self.finish(attempt)
-    }
-
-    pub(super) async fn attempt(&self) -> Attempt {
-        let start = Instant::now();
-        if self.context.cancel.is_cancelled() {
-            return cancelled();
+    match directories.staged().and_then(|mut slot| slot.take()) {
+        Some(file) => {
+            // The context moves to another thread, but the open directories belong to this one.
+            context.directories = OpenDirectories::default();
+            PoolResult::Staged(Box::new(StagedRun { ended, file, context }))
         }
-        if !self.resource.is_border() {
-            begin_refresh(&self.context).await;
-        }
-        let run = AssertUnwindSafe(self.resource.run(&self.context)).catch_unwind();
-        (run.instrument(self.span.clone()).await, start.elapsed())
+        None => PoolResult::Ended(Box::new(ended)),
     }
-
-    pub(super) fn finish(self, attempt: Attempt) -> RunEnd {
-        let AsyncRun { vertex, run, resource, context, span } = self;
-        span.in_scope(|| finish(vertex, run, resource, attempt, &context))
-    }
-}
-
-/// Notes that a refresh begins. Runs on files and the borders of roles do without, because the next
-/// agent can safely repeat them.
-async fn begin_refresh(context: &Context) {
-    if context.refresh
-        && context.apply
-        && let Some(refreshes) = context.in_graph.notes.refreshes().cloned()
-    {
-        let id = context.in_graph.id().clone();
-        drop(task::spawn_blocking(move || refreshes.begin(&id)).await);
-    }
-}
-
-/// Runs a resource that makes blocking calls, on the current thread.
-pub(super) fn run_blocking(
-    vertex: VertexId,
-    run: RunId,
-    resource: Arc<dyn Resource>,
-    context: &Context,
-) -> RunEnd {
-    let start = Instant::now();
-    if context.cancel.is_cancelled() {
-        return finish(vertex, run, resource, cancelled(), context);
-    }
-    let whole = || resource.run(context).now_or_never();
-    let result = std::panic::catch_unwind(AssertUnwindSafe(whole));
-    let waits = || Err("internal error: the resource returned no result".to_owned());
-    let result = result.map(|result| result.unwrap_or_else(waits));
-    finish(vertex, run, resource, (result, start.elapsed()), context)
-}
-
-/// The result of a run that was cancelled before it began.
-fn cancelled() -> Attempt {
-    (Ok(Err("cancelled".to_owned())), Duration::ZERO)
-}
-
-/// Collects the result of a run. A panic in the code of a resource kind fails only this run.
-fn finish(
-    vertex: VertexId,
-    run: RunId,
-    resource: Arc<dyn Resource>,
-    (result, took): Attempt,
-    context: &Context,
-) -> RunEnd {
-    let mut result = result
-        .unwrap_or_else(|_| Err("internal error: the code of this resource panicked".to_owned()));
-    if let Some(text) = Outcome::text_of(&mut result) {
-        quorate_base::secrets::hide_in(text);
-    }
-    if let (Ok(Outcome::Unchanged), Some(recorder)) = (&result, &context.recorder) {
-        recorder.note_unchanged();
-    }
-    let (sent, withheld, replaced) = context.outbox.take_all();
-    let (refreshed, span) = (context.refresh, tracing::Span::current());
-    RunEnd { vertex, run, resource, result, sent, withheld, replaced, refreshed, took, span }
-}
-
-/// Creates the tracing span that adds the resource and the run ID to a run's log lines. The span
-/// has the level ERROR, so that these fields are present at every log level. The plain-text log
-/// hides this span by filtering out the target `RUN_TARGET`.
-fn span(resource: &ResourceId, run: RunId) -> tracing::Span {
-    tracing::error_span!(
-        target: crate::RUN_TARGET,
-        "run",
-        %resource,
-        kind = resource.kind(),
-        run = run.0,
-    )
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use super::*;
     use crate::test_run::context;
-    use quorate_kinds::kind::Watch;
+    use quorate_base::ident::ResourceId;
+    use quorate_engine::scheduler::VertexId;
+    use quorate_kinds::kind::{Context, Resource, Watch};
+
+    fn ready(vertex: VertexId, resource: Arc<dyn Resource>) -> ReadyRun {
+        ReadyRun { vertex, run: RunId(7), resource, context: context() }
+    }
 
     #[derive(Debug)]
     struct Panics;
@@ -396,7 +285,7 @@ mod tests {
     async fn panic_in_a_resource_fails_only_its_run() {
         let mut runs = Runs::new();
         let vertex = VertexId { resource: ResourceId::new("noop", "n"), graph_number: 1 };
-        runs.start(vertex.clone(), RunId(7), Arc::new(Panics), context(), Duration::ZERO);
+        runs.start(ready(vertex.clone(), Arc::new(Panics)), Duration::ZERO);
         let finished = runs.next().await.remove(0);
         assert_eq!((finished.vertex, finished.run), (vertex, RunId(7)));
         assert_eq!(
@@ -431,13 +320,7 @@ mod tests {
         for blocks in [false, true] {
             let mut runs = Runs::new();
             let vertex = VertexId { resource: ResourceId::new("noop", "n"), graph_number: 1 };
-            runs.start(
-                vertex,
-                RunId(7),
-                Arc::new(Never { blocks }),
-                context(),
-                Duration::from_secs(3600),
-            );
+            runs.start(ready(vertex, Arc::new(Never { blocks })), Duration::from_secs(3600));
             runs.cancel(RunId(7));
             let finished = runs.next().await.remove(0);
             assert_eq!(finished.result, Err("cancelled".to_owned()), "blocks: {blocks}");

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::Executor;
-use super::runs::RunEnd;
+use super::run::RunEnd;
 use crate::deploys::{RunChecks, StoreChecks};
 use quorate_base::ident::ResourceId;
 use quorate_engine::graph::Graph;

@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::Executor;
-use super::runs::RunEnd;
+use super::run::RunEnd;
 use quorate_base::events::{Action, Event, Kind, journal};
 use quorate_kinds::builtin::svc::unrefreshed::{ChangedFile, ServiceFiles};
 use quorate_kinds::kind::Outcome;
