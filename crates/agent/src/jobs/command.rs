@@ -1,4 +1,8 @@
 //! Runs the command of a job, and keeps the end of its output.
+//!
+//! [`quorate_machine::process`] runs the commands of resources, and does not fit a job. A job keeps
+//! a long tail of each stream, also after a timeout. It is killed without a grace period. And its
+//! process exits afterwards, so no task can go on reading the output of background processes.
 
 use std::ffi::CString;
 use std::io;
