@@ -18,9 +18,6 @@ use quorate_kinds::kind::{FieldDef, FieldError, FieldType, Kind, Power, VALIDATE
 use quorate_machine::path::clean;
 use quorate_template::FullRule;
 
-/// The error for an export whose kind this agent does not know.
-pub(super) const UNKNOWN_KIND: &str = "this version of quorate does not know its kind";
-
 /// Whether `path` could lead outside the directory `within`. Any `..` counts as an escape, even in
 /// `a/..`, because `a` may be a symbolic link.
 ///

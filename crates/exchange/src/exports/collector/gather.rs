@@ -8,15 +8,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use super::checks::{
-    UNKNOWN_KIND, build, check_fields, consent_to_fields, needs_power, not_authenticated,
-};
+use super::checks::{build, check_fields, consent_to_fields, needs_power, not_authenticated};
 use super::export::{TemplateValues, names_in, opened, subject_of};
 use super::faulty::{Failure, without_faults, without_withdrawn};
-use super::hold::Holds;
+use super::hold::{Gathered, Holds};
+use super::outcome::UNKNOWN_KIND;
 use super::outcome::{GatherFailure, subject};
 use super::rule::{CompiledRule, FieldTemplate, RenderError};
-use super::{Candidate, Context, KeptTemplates, Rule, hold};
+use super::{Candidate, Context, KeptTemplates, Rule, last_set};
 use crate::exports::operator_settings::policy::Ruling;
 use crate::exports::{Address, Export, HeldExport, ReasonCode};
 use quorate_base::ident::{HostName, ResourceId, listed};
@@ -52,7 +51,7 @@ pub(super) fn all(
         // After the agent starts, wait until all exports have been read. A resource made from only
         // some of them would be wrong.
         if !context.known.once || is_blocked {
-            candidates.extend(hold::last_set(context, rule));
+            candidates.extend(last_set::last_set(context, rule));
             continue;
         }
         let exports = if lists.is_empty() { selected.clone() } else { union(&lists) };
@@ -102,7 +101,7 @@ pub(super) fn all(
             // Keep the previous resource after a template error or an invalid field. Drop the
             // resource after any other error, such as a forbidden path.
             _ if matches!(reason.code, ReasonCode::Xc05 | ReasonCode::Xc07) => {
-                candidates.extend(hold::last_set(context, rule));
+                candidates.extend(last_set::last_set(context, rule));
             }
             _ => {}
         }
@@ -174,22 +173,6 @@ fn with_template(
 fn is_allowed(context: &Context<'_>, address: &Address) -> bool {
     let Ok(policy) = &*context.rules.policy else { return true };
     !matches!(policy.ruling(address, context.labels_of(&address.from)), Ruling::Denied(_))
-}
-
-/// What a rule with `gather` has made its resource from.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Gathered {
-    /// `None` until the rule has made a resource.
-    pub(super) exports: Option<Vec<Arc<Export>>>,
-    /// Whether the rule fails with the present exports. Only then are `exports` saved.
-    pub(super) hides_faults: bool,
-}
-
-impl Gathered {
-    /// The exports that the rule has instead of the present ones.
-    pub(super) fn kept(&self) -> Option<&Vec<Arc<Export>>> {
-        if self.hides_faults { self.exports.as_ref() } else { None }
-    }
 }
 
 /// Makes one resource from all exports that a `gather` rule has selected.

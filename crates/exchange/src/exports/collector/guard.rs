@@ -13,8 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::delays::DelayCause;
-use super::hold::last_set;
 use super::judgements::{Judged, Judgements, Verdict, selected};
+use super::last_set::last_set;
 use super::messages::accept_command;
 use super::occupied::Subject;
 use super::saved_guards::SavedGuard;

@@ -7,23 +7,16 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::checks::build;
 use super::delays::{DelayCause, RuleDelay};
-use super::gather::Gathered;
 use super::guard::{Guard, Violation};
 use super::identity::{EarlierNames, earlier_names, targets};
 use super::judgements::{Judged, Verdict, selected};
 use super::kept::KeepCause;
 use super::saved_guards::{SavedGuard, SavedGuards};
 use super::sudden_drop::DROP_WINDOW;
-use super::{Candidate, CompiledRule, Context, Rule};
-use crate::exports::operator_settings::policy::Ruling;
-use crate::exports::{Address, Export, HeldExport, ReasonCode};
-use quorate_base::ident::ResourceId;
-use quorate_base::spec::Fields;
-use quorate_base::spec::rule::{Allowance, Gone, Wait};
-use quorate_engine::graph::Collected;
-use quorate_kinds::kind::{self, Kind, Power};
+use super::{Context, Rule};
+use crate::exports::{Address, Export};
+use quorate_base::spec::rule::{Gone, Wait};
 use quorate_template::FullRule;
 
 /// Tracks the changes that each collect rule is delaying, by rule ID. A rule delays changes because
@@ -385,103 +378,18 @@ fn unapplied<'e>(
     addresses
 }
 
-/// Returns the resources in the running graph that this rule has collected. The caller can then
-/// keep these resources in the next graph, for example after their exports have disappeared. The
-/// result omits resources that are being removed or are no longer permitted.
-pub(super) fn last_set(context: &Context<'_>, rule: &Arc<CompiledRule>) -> Vec<Candidate> {
-    let its = |one: &&Collected| {
-        // A gathered resource may still carry the rule's earlier name.
-        let is_gathered = rule.declared.gather.as_ref().is_some_and(|gather| gather.id == one.id);
-        !one.gone && (is_gathered || one.rule.as_ref() == Some(&rule.declared.id))
-    };
-    let again = |one: &Collected| {
-        let kind = kind::find(one.id.kind())?;
-        if !permits(rule, kind, one) || is_barred(context, rule, one) {
-            return None;
-        }
-        let (built, target) = build(kind, &one.id, &one.fields).ok()?;
-        Some(Candidate {
-            id: one.id.clone(),
-            from: one.from.clone(),
-            fields: one.fields.clone(),
-            meta: Arc::clone(&one.meta),
-            built,
-            target,
-            within: rule.fence.clone(),
-            rule: Some(Arc::clone(rule)),
-            revision: 0,
-        })
-    };
-    context.applied.iter().filter(its).filter_map(again).collect()
+/// What a rule with `gather` has made its resource from.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Gathered {
+    /// `None` until the rule has made a resource.
+    pub(super) exports: Option<Vec<Arc<Export>>>,
+    /// Whether the rule fails with the present exports. Only then are `exports` saved.
+    pub(super) hides_faults: bool,
 }
 
-/// Whether this host must now ignore all exports that the resource was built from. An export must
-/// be ignored if its host is decommissioned, or if the export policy denies the export.
-///
-/// The policy check needs the export's original name. If the rule renames or gathers exports, the
-/// resource may have a different name. So the policy check is skipped for such rules.
-fn is_barred(context: &Context<'_>, rule: &CompiledRule, one: &Collected) -> bool {
-    let (rule, mut hosts) = (&rule.declared, one.from.iter());
-    let named = rule.name.is_some() || rule.gather.is_some();
-    !one.from.is_empty()
-        && hosts.all(|from| {
-            let gone = context.site.hosts.get(from).is_some_and(|info| info.decommissioned);
-            let denied = |channel: &String| {
-                let address = Address {
-                    channel: channel.clone(),
-                    kind: one.id.kind().to_owned(),
-                    from: from.clone(),
-                    name: one.id.name().to_owned(),
-                };
-                let policy = context.rules.policy.as_ref().as_ref();
-                let ruling = policy.map(|it| it.ruling(&address, context.labels_of(from)));
-                matches!(ruling, Ok(Ruling::Denied(_)))
-            };
-            gone || (!named && !rule.channels.is_empty() && rule.channels.iter().all(denied))
-        })
-}
-
-/// Whether the collect rule still permits a resource that it collected earlier. The rule may have
-/// been edited since then, for example to shorten its `allow` list.
-pub(super) fn permits(rule: &CompiledRule, kind: &Kind, one: &Collected) -> bool {
-    let declared = &rule.declared;
-    let fits = match &declared.gather {
-        Some(gather) => gather.id == one.id,
-        None => declared.kinds.iter().any(|kind| kind == one.id.kind()),
-    };
-    let powerful = kind.power() == Power::Powerful;
-    fits && rule.contains(kind, &one.id, (&Fields::new(), &one.fields)).is_ok()
-        && (!powerful || declared.allow.contains(&Allowance::Power))
-}
-
-/// Keeps the resources whose exports have disappeared, for rules with `gone: freeze`.
-///
-/// The function also keeps a resource whose export still exists but was rejected by this host.
-/// However, the resource is dropped in these cases:
-/// - The path is forbidden (XC04).
-/// - The rule lacks an `allow` entry (XC06).
-/// - The export is excluded, for example by the export policy (XC14).
-pub(super) fn freeze(
-    context: &Context<'_>,
-    held: [&[HeldExport]; 2],
-    candidates: &mut Vec<Candidate>,
-    delays: &mut Vec<RuleDelay>,
-) {
-    let is_refused = |one: &Candidate| {
-        let refusal = |held: &&HeldExport| {
-            matches!(held.code, ReasonCode::Xc04 | ReasonCode::Xc06 | ReasonCode::Xc14)
-        };
-        held.into_iter().flatten().filter(refusal).any(|held| held.id == one.id)
-    };
-    for rule in context.rules.full().filter(|rule| rule.declared.gone == Gone::Freeze) {
-        let there: BTreeSet<ResourceId> = candidates.iter().map(|one| one.id.clone()).collect();
-        let last = last_set(context, rule).into_iter();
-        let frozen =
-            Vec::from_iter(last.filter(|one| !there.contains(&one.id) && !is_refused(one)));
-        if !frozen.is_empty() {
-            let cause = DelayCause::Frozen(frozen.iter().map(|kept| kept.id.clone()).collect());
-            delays.push(RuleDelay::new(&rule.declared.id, cause, context.now));
-        }
-        candidates.extend(frozen);
+impl Gathered {
+    /// The exports that the rule has instead of the present ones.
+    pub(super) fn kept(&self) -> Option<&Vec<Arc<Export>>> {
+        if self.hides_faults { self.exports.as_ref() } else { None }
     }
 }

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use super::awaited::is_admitted;
 use super::export::{self, OfferedExport};
 use super::outcome::held;
-use super::{Candidate, CompiledRule, Context, Rule, Trace, mgmt_rule, rule, trace};
+use super::trace_log;
+use super::{Candidate, CompiledRule, Context, Rule, Trace, mgmt_rule, rule};
 use crate::exports::operator_settings::policy::Ruling;
 use crate::exports::{Address, Content, Export, HeldExport, ReasonCode};
 use quorate_base::spec::rule::Own;
@@ -199,7 +200,7 @@ impl Context<'_> {
         let Some(kind) = kind::find(&address.kind).filter(|_| listens) else {
             trace.say("rules", "no rule selects its channel and kind");
             return match listens {
-                true => ignored(ReasonCode::Xc12, super::checks::UNKNOWN_KIND),
+                true => ignored(ReasonCode::Xc12, super::outcome::UNKNOWN_KIND),
                 false => Vec::new(),
             };
         };
@@ -221,7 +222,7 @@ impl Context<'_> {
             Ruling::Denied(number) => {
                 trace.say(
                     "policy",
-                    format!("denied by {}", trace::policy_rule(number, &self.site.policy)),
+                    format!("denied by {}", trace_log::policy_rule(number, &self.site.policy)),
                 );
                 let text = format!("rule {number} of the export policy denies it");
                 return excluded(ReasonCode::Xc14, &text);
@@ -229,7 +230,7 @@ impl Context<'_> {
             Ruling::Allowed(number) => {
                 trace.say(
                     "policy",
-                    format!("allow ({})", trace::policy_rule(number, &self.site.policy)),
+                    format!("allow ({})", trace_log::policy_rule(number, &self.site.policy)),
                 );
             }
             Ruling::Silent => trace.say("policy", "allow (no policy rule matches)"),
@@ -250,7 +251,7 @@ impl Context<'_> {
                 &format!("the export's `to` list does not include {}", me.host),
             );
         }
-        trace.say("to", trace::to_us(&export.to, me));
+        trace.say("to", trace_log::to_us(&export.to, me));
         let authenticated = self.is_proved(export);
         let one = OfferedExport { kind, export, host_labels, authenticated, ruling, opened };
         self.ask(&one, trace)

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::delays::DelayCause;
 use super::judgements::{Judged, Verdict, selected};
 use super::occupied::Subject;
-use super::trace::Trace;
+use super::trace_log::Trace;
 use super::{Candidate, Collector, Context, Input, Rule};
 use crate::exports::{Address, Export};
 use quorate_base::ident::ResourceId;

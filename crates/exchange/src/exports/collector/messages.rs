@@ -1,5 +1,6 @@
 //! The collector's messages, and how they affect the agent's health.
 
+use super::Problems;
 use super::outcome::{GatherFailure, HeldExport, ReasonCode};
 use quorate_protocol::verdict::{HostProblem, ProblemKind};
 
@@ -13,33 +14,6 @@ pub(super) struct Message {
     /// See [`HeldExport::template_failure`].
     template_failure: Option<String>,
     gather_failure: Option<Box<GatherFailure>>,
-}
-
-/// How a list of messages affects the agent's health and its report about a deploy.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Problems {
-    /// The number of messages that degrade the health.
-    pub count: usize,
-    /// The resources whose templates failed. The error texts could contain secrets, so the list
-    /// omits them.
-    pub template_failures: Vec<String>,
-    /// The details of those that `gather` makes, for the preview of a deploy.
-    pub gather_failures: Vec<GatherFailure>,
-    /// The number of rules that hold back a change until the exports return or an operator acts.
-    pub held_rules: usize,
-    /// All messages, for the verdict on the host.
-    pub findings: Vec<HostProblem>,
-}
-
-impl Problems {
-    /// Adds a message.
-    pub fn add(&mut self, finding: HostProblem) {
-        self.count += usize::from(finding.kind != ProblemKind::ExportWarning);
-        if finding.kind == ProblemKind::TemplateFailed {
-            self.template_failures.push(finding.subject.clone());
-        }
-        self.findings.push(finding);
-    }
 }
 
 fn kind_of(code: ReasonCode) -> ProblemKind {

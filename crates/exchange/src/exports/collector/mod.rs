@@ -47,6 +47,7 @@ mod hold;
 mod identity;
 mod judgements;
 pub mod kept;
+mod last_set;
 mod lists;
 mod messages;
 mod mgmt_rule;
@@ -60,6 +61,7 @@ mod saved_guards;
 pub mod selection;
 mod sudden_drop;
 pub mod trace;
+mod trace_log;
 
 use self::awaited::Waits;
 pub use self::awaited::{AwaitedExport, EarlierVersion};
@@ -75,16 +77,16 @@ use self::judgements::{Judgements, Sorted, Verdict};
 use self::kept::Leftovers;
 pub use self::lists::CollectedList;
 use self::messages::Message;
-pub use self::messages::Problems;
 use self::mgmt_rule::MergedRule;
 use self::occupied::Occupied;
 pub use self::outcome::GatherFailure;
+pub use self::outcome::ImpliedEdges;
+pub use self::outcome::Problems;
 use self::outcome::{Collection, HeldExport, KeptHosts, ReasonCode};
-pub use self::places::ImpliedEdges;
 pub use self::removal::{read_removals, write_removals};
 use self::rule::CompiledRule;
 pub use self::saved_guards::SavedGuards;
-use self::trace::Trace;
+use self::trace_log::Trace;
 
 /// The input for one call of [`Collector::step`].
 #[derive(Clone, Copy, Debug)]
@@ -578,7 +580,7 @@ impl Context<'_> {
                 held_rules.insert(Arc::clone(violation.rule()));
             }
         }
-        hold::freeze(self, [&held, &unselected], &mut candidates, &mut delays);
+        last_set::freeze(self, [&held, &unselected], &mut candidates, &mut delays);
 
         candidates.sort_by(|a, b| (&a.id, &a.from).cmp(&(&b.id, &b.from)));
         let (mut resources, open) = conflicts::settle(self, candidates, &mut held);

@@ -5,14 +5,12 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::checks::UNKNOWN_KIND;
-use super::messages::Problems;
-use super::places::ImpliedEdges;
 use super::saved_guards::SavedGuards;
 use crate::exports::records::record::shown;
 use quorate_base::ident::{HostName, ResourceId};
 use quorate_engine::graph::{Collected, EdgeSpec, RulePlace};
 use quorate_kinds::kind;
+use quorate_protocol::verdict::{HostProblem, ProblemKind};
 use quorate_template::FullRule;
 
 /// Why an export was not applied, or why a rule caused a warning. The codes are a stable interface
@@ -234,4 +232,43 @@ pub struct Collection {
     pub guards: SavedGuards,
     /// How many exports were evaluated in this step. Unchanged exports are skipped.
     pub judged: usize,
+}
+
+/// The error for an export whose kind this agent does not know.
+pub(super) const UNKNOWN_KIND: &str = "this version of quorate does not know its kind";
+
+/// The edges between other resources that follow from the rules. They give way to a cycle.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ImpliedEdges {
+    /// From the resources before an empty rule to those after it.
+    pub ordering: Vec<(ResourceId, ResourceId)>,
+    /// From a directory whose `purge` deletes the files of a rule to what the rule notifies.
+    pub notifying: Vec<(ResourceId, ResourceId)>,
+}
+
+/// How a list of messages affects the agent's health and its report about a deploy.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Problems {
+    /// The number of messages that degrade the health.
+    pub count: usize,
+    /// The resources whose templates failed. The error texts could contain secrets, so the list
+    /// omits them.
+    pub template_failures: Vec<String>,
+    /// The details of those that `gather` makes, for the preview of a deploy.
+    pub gather_failures: Vec<GatherFailure>,
+    /// The number of rules that hold back a change until the exports return or an operator acts.
+    pub held_rules: usize,
+    /// All messages, for the verdict on the host.
+    pub findings: Vec<HostProblem>,
+}
+
+impl Problems {
+    /// Adds a message.
+    pub fn add(&mut self, finding: HostProblem) {
+        self.count += usize::from(finding.kind != ProblemKind::ExportWarning);
+        if finding.kind == ProblemKind::TemplateFailed {
+            self.template_failures.push(finding.subject.clone());
+        }
+        self.findings.push(finding);
+    }
 }

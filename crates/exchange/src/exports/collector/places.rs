@@ -6,24 +6,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::Context;
 use super::first_results::{FirstResults, RuleResult};
 use super::hold::Holds;
 use super::occupied::Subject;
 use super::order::{EDGES_MAX, behind, made_by};
+use super::{Context, ImpliedEdges};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::rule::Reference;
 use quorate_engine::graph::{Collected, RuleOrder, RulePlace, RuleWait};
 use quorate_template::FullRule;
-
-/// The edges between other resources that follow from the rules. They give way to a cycle.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ImpliedEdges {
-    /// From the resources before an empty rule to those after it.
-    pub ordering: Vec<(ResourceId, ResourceId)>,
-    /// From a directory whose `purge` deletes the files of a rule to what the rule notifies.
-    pub notifying: Vec<(ResourceId, ResourceId)>,
-}
 
 /// `results` has the present result of each rule that has one.
 pub(super) fn of_rules(

@@ -20,7 +20,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::hold::{Holds, permits};
+use super::hold::Holds;
+use super::last_set::permits;
 use super::occupied::Subject;
 use super::rule::CompiledRule;
 use super::{Context, Rules};

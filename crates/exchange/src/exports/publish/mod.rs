@@ -2,4 +2,5 @@
 
 pub mod plan;
 pub mod presence;
+mod stored;
 pub mod wanted;

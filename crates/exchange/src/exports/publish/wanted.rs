@@ -4,7 +4,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::plan::{OwnRecord, StoredExports};
 use crate::exports::operator_settings::policy::{Judge, Policy, Ruling};
 use crate::exports::records::record::{self, About, Life, Seal, shown};
 use crate::exports::{Address, DEFAULT_CHANNEL, ExportTopic};
@@ -80,7 +79,7 @@ impl WantedExport {
     }
 
     /// Stands for all stored exports that a list does not name, so that they are not withdrawn.
-    /// [`StoredExports::resolve`] replaces it.
+    /// [`super::plan::StoredExports::resolve`] replaces it.
     pub fn all_others() -> Self {
         // No resource has this ID, so the wait never ends.
         let awaits = Some(ResourceId::new(kind::WAITS, ""));
@@ -110,23 +109,6 @@ impl WantedExport {
     /// The topic (channel and kind) of the export.
     pub fn slot(&self) -> ExportTopic {
         ExportTopic::new(&self.channel, &self.kind)
-    }
-}
-
-impl StoredExports {
-    /// Replaces a final [`WantedExport::all_others`] by an entry for each export that it keeps.
-    pub fn resolve(&self, me: &HostName, mut wanted: Vec<WantedExport>) -> Vec<WantedExport> {
-        let Some(others) = wanted.pop_if(|last| *last == WantedExport::all_others()) else {
-            return wanted;
-        };
-        let named: BTreeSet<Address> = wanted.iter().map(|export| export.address(me)).collect();
-        let kept = |(address, record): (&Address, &OwnRecord)| WantedExport {
-            life: record.life,
-            awaits: others.awaits.clone(),
-            ..WantedExport::plain(&address.channel, &address.kind, &address.name, Fields::new())
-        };
-        wanted.extend(self.records.iter().filter(|(at, _)| !named.contains(at)).map(kept));
-        wanted
     }
 }
 
