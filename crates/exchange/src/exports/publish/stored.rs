@@ -64,13 +64,6 @@ impl StoredExports {
         old.for_each(|record| record.doubted = true);
     }
 
-    /// Returns the record at `address` and its digest, if the record is readable and has sealed
-    /// (encrypted) fields.
-    pub(super) fn sealed(&self, address: &Address) -> Option<(&OwnRecord, &str)> {
-        let known = self.records.get(address).filter(|known| known.sealed)?;
-        Some((known, known.digest.as_deref()?))
-    }
-
     /// Replaces a final [`WantedExport::all_others`] by an entry for each export that it keeps.
     pub fn resolve(&self, me: &HostName, mut wanted: Vec<WantedExport>) -> Vec<WantedExport> {
         let Some(others) = wanted.pop_if(|last| *last == WantedExport::all_others()) else {
@@ -90,11 +83,11 @@ impl StoredExports {
     /// current session.
     pub(super) fn lives(&self, life: Life, session: &Session) -> bool {
         let publisher = self.publisher.as_ref();
-        let is_of_session = publisher.is_some_and(|it| it.session == session.session);
+        let is_of_session = publisher.is_some_and(|last| last.session == session.session);
         match life {
             Life::Permanent => true,
             // A rebuilt host continues the session, but does not run the old host's services.
-            _ if publisher.is_some_and(|it| it.instance != session.instance) => false,
+            _ if publisher.is_some_and(|last| last.instance != session.instance) => false,
             Life::Session => is_of_session,
             Life::For(seconds) => is_of_session || self.lifetimes.contains(&seconds),
         }

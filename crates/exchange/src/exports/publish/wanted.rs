@@ -1,6 +1,11 @@
-//! Computes the exports that a graph file declares for one host. Each export has a name, fields,
-//! recipients and a lifetime. If an export has an error, such as a failing template, the agent
-//! reports the error and publishes no part of that export.
+//! Lists the exports that a graph file declares for this host. This is the first step of an export
+//! on its way to another host. The agent then seals (encrypts) the secret fields, and
+//! [`super::plan`] compares the list with the store.
+//!
+//! The *terms* of an export are the settings in its resource's `export` key. They name the
+//! recipients and the lifetime, and can rename the export or change its fields. An export with an
+//! error, such as a failing template, stays in the list so that the agent can report the error, but
+//! no part of it is published.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,25 +22,23 @@ use quorate_template::matching::{Scope, Template, ThisHost, Vars, is_among};
 /// One export that this host wants to have in the store.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WantedExport {
-    /// The channel.
     pub channel: String,
-    /// The kind.
     pub kind: String,
     /// The name under which the export is published.
     pub name: String,
     /// The fields that are published.
     pub fields: Fields,
-    /// The export's labels.
     pub labels: BTreeMap<String, String>,
     /// The hosts that may collect the export.
     pub to: HostSelector,
-    /// The lifetime of the export.
+    /// How long the export stays valid after this host goes offline.
     pub life: Life,
     /// Whether some of the export's fields are sealed (encrypted) for certain hosts.
     pub sealing: Sealing,
     /// The reason why the export cannot be published, as a line `CODE SUBJECT: TEXT`.
     pub problem: Option<String>,
-    /// Such a line for the recipients that a sealed export lacks. It is published for the others.
+    /// A message that names the recipients for which the fields could not be sealed. The export is
+    /// still published for the other recipients.
     pub left_out: Option<String>,
     /// The local resource that the export waits for, if any. The export is published only after
     /// that resource has started to run. Until then, the store keeps the earlier version of the
@@ -78,8 +81,8 @@ impl WantedExport {
         }
     }
 
-    /// Stands for all stored exports that a list does not name, so that they are not withdrawn.
-    /// [`super::plan::StoredExports::resolve`] replaces it.
+    /// A placeholder for the end of a list of exports. It keeps all stored exports that the list
+    /// does not name from being withdrawn; see [`super::plan::StoredExports::resolve`].
     pub fn all_others() -> Self {
         // No resource has this ID, so the wait never ends.
         let awaits = Some(ResourceId::new(kind::WAITS, ""));
@@ -94,6 +97,7 @@ impl WantedExport {
         }
     }
 
+    /// The digest that the export's record will have, which shows whether it must be written again.
     pub(crate) fn digest(&self) -> String {
         let about = About { labels: &self.labels, to: &self.to, seal: self.seal() };
         record::digest_of(&self.fields, about)
@@ -101,95 +105,157 @@ impl WantedExport {
 
     /// The export's address in the store. The parameter `from` is the exporting host.
     pub fn address(&self, from: &HostName) -> Address {
-        let WantedExport { channel, kind, name, .. } = self;
-        let (channel, kind, name) = (channel.clone(), kind.clone(), name.clone());
-        Address { channel, kind, from: from.clone(), name }
+        Address {
+            channel: self.channel.clone(),
+            kind: self.kind.clone(),
+            from: from.clone(),
+            name: self.name.clone(),
+        }
     }
 
     /// The topic (channel and kind) of the export.
     pub fn slot(&self) -> ExportTopic {
         ExportTopic::new(&self.channel, &self.kind)
     }
+
+    /// Whether two exports are equal, apart from the resource that each of them waits for.
+    pub(super) fn has_same_values(&self, other: &WantedExport) -> bool {
+        *self == WantedExport { awaits: self.awaits.clone(), ..other.clone() }
+    }
 }
 
 /// Returns the exports that the graph file declares for this host. Meta parameters are never
 /// published.
 pub fn wanted(program: &Program, me: &ThisHost, policy: &Policy) -> Vec<WantedExport> {
-    let here = |one: &&ResourceSpec| {
-        one.hosts.as_ref().is_none_or(|hosts| is_among(hosts, &me.host, &me.labels))
-    };
     // If the policy is unreadable, use an empty policy, which denies nothing. This host then keeps
     // publishing instead of withdrawing its exports. That is safe, because no host collects
     // anything new while the policy is unreadable.
     let judge = policy.judge().unwrap_or_default();
     let vars = Vars::of_host(me);
-    let noops = program.resources.iter().map(|spec| &spec.id).filter(|id| id.kind() == "noop");
-    let noops = BTreeSet::from_iter(noops);
-    let placeholder = |resource: &ResourceSpec| {
-        (!noops.is_empty()).then(|| resource.placeholder_id()).filter(|id| noops.contains(id))
-    };
-    let resources = program.resources.iter().filter(here);
-    resources
-        .filter_map(|resource| {
-            let terms = &*resource.export.as_ref()?.terms;
-            let mut published = WantedExport {
-                labels: terms.labels.clone(),
-                to: terms.to.clone(),
-                life: terms.lifetime,
-                awaits: terms
-                    .when_ready
-                    .then(|| resource.id.clone())
-                    .or_else(|| placeholder(resource)),
-                ..WantedExport::plain(
-                    &terms.channel,
-                    resource.id.kind(),
-                    resource.id.name(),
-                    resource.fields.clone(),
-                )
-            };
-            if kind::private::is_marked(&published.fields) {
-                published.fields.retain(|name, _| !kind::private::is_mark(name));
-            }
-            if resource.is_stand_in() {
-                // No resource has this ID, so the store keeps the earlier version of the export.
-                published.awaits = Some(ResourceId::new(kind::WAITS, resource.id.to_string()));
-            }
-            if let Some(only) = &terms.only {
-                published.fields.retain(|name, _| only.iter().any(|one| one == name));
-            }
-            let made = terms.name.is_some() || !terms.set.is_empty();
-            if made && let Err(why) = fill(resource, &mut published, &vars) {
-                published.problem = Some(format!("XE01 {} is not published: {why}", resource.id));
-            }
-            let refusal = || denied(&published, me, &judge).or_else(|| missing(terms, &published));
-            let refusal = || refusal().filter(|_| !resource.is_stand_in());
-            published.problem = published.problem.clone().or_else(refusal);
-            if !terms.seal.is_empty() {
-                published.sealing = Sealing::Wanted(terms.seal.clone());
-            }
-            Some(published)
-        })
-        .collect()
-}
+    let ids = program.resources.iter().map(|resource| &resource.id);
+    let noops: BTreeSet<&ResourceId> = ids.filter(|id| id.kind() == "noop").collect();
 
-/// The error for a field that should be sealed but has no value.
-fn missing(terms: &Terms, published: &WantedExport) -> Option<String> {
-    if published.kind == names::PUPPET && published.fields.is_empty() {
-        return Some(format!(
-            "XE06 puppet[{}] is not published: it has a Sensitive value; add `puppet: {{export: \
-             {{to: [HOST], seal: [data]}}}}` to the site",
-            shown(&published.name)
-        ));
+    let mut exports = Vec::new();
+    for resource in &program.resources {
+        let Some(declaration) = &resource.export else { continue };
+        if resource.hosts.as_ref().is_some_and(|hosts| !is_among(hosts, &me.host, &me.labels)) {
+            continue;
+        }
+
+        let terms = &*declaration.terms;
+        let mut export = declared_export(resource, terms);
+        export.awaits = awaited_resource(resource, terms, &noops);
+
+        // The policy can test the name, so the templates are rendered before the checks.
+        if let Err(why) = render_templates(&mut export, terms, &vars) {
+            export.problem = Some(format!("XE01 {} is not published: {why}", resource.id));
+        } else if !resource.is_stand_in() {
+            export.problem =
+                policy_denial(&export, me, &judge).or_else(|| sealing_mistake(&export, terms));
+        }
+        exports.push(export);
     }
-    let lacks = |field: &&String| !published.fields.contains_key(field);
-    let field = terms.seal.iter().find(lacks)?;
-    let id = shown(&format!("{}[{}]", published.kind, published.name));
-    Some(format!("XE06 {id} is not published: `seal` lists `{field}`, but this field has no value"))
+    exports
 }
 
-fn denied(published: &WantedExport, me: &ThisHost, judge: &Judge) -> Option<String> {
-    let (channel, kind) = (published.channel.clone(), published.kind.clone());
-    let address = Address { channel, kind, from: me.host.clone(), name: published.name.clone() };
+/// The export of `resource`, before the templates of its terms are rendered.
+fn declared_export(resource: &ResourceSpec, terms: &Terms) -> WantedExport {
+    let mut fields = resource.fields.clone();
+    if kind::private::is_marked(&fields) {
+        fields.retain(|name, _| !kind::private::is_mark(name));
+    }
+    if let Some(only) = &terms.only {
+        fields.retain(|name, _| only.iter().any(|listed| listed == name));
+    }
+
+    let sealing =
+        if terms.seal.is_empty() { Sealing::Open } else { Sealing::Wanted(terms.seal.clone()) };
+    WantedExport {
+        labels: terms.labels.clone(),
+        to: terms.to.clone(),
+        life: terms.lifetime,
+        sealing,
+        ..WantedExport::plain(&terms.channel, resource.id.kind(), resource.id.name(), fields)
+    }
+}
+
+/// The resource that must start to run before the export is published. `noops` holds the IDs of
+/// all `noop` resources in the graph file.
+fn awaited_resource(
+    resource: &ResourceSpec,
+    terms: &Terms,
+    noops: &BTreeSet<&ResourceId>,
+) -> Option<ResourceId> {
+    // A stand-in replaces a resource whose fields are not known yet. No resource has the ID that it
+    // waits for, so the store keeps the earlier version of the export.
+    if resource.is_stand_in() {
+        return Some(ResourceId::new(kind::WAITS, resource.id.to_string()));
+    }
+    if terms.when_ready {
+        return Some(resource.id.clone());
+    }
+
+    // A resource that is only exported never runs here, but a `noop` may hold its place in the
+    // order of the site.
+    if noops.is_empty() {
+        return None;
+    }
+    let placeholder = resource.placeholder_id();
+    noops.contains(&placeholder).then_some(placeholder)
+}
+
+/// Gives the export the name and the fields that `name` and `set` in its terms describe.
+fn render_templates(
+    export: &mut WantedExport,
+    terms: &Terms,
+    vars: &Vars<'_>,
+) -> Result<(), String> {
+    if let Some(name) = &terms.name {
+        let template = Template::new(name, Scope::Host)?;
+        export.name = template.text(vars).map_err(|why| why.to_string())?;
+    }
+    for (field, value) in &terms.set {
+        let rendered = render_value(value, is_string_field(&export.kind, field), vars)?;
+        export.fields.insert(field.clone(), rendered);
+    }
+    Ok(())
+}
+
+fn is_string_field(kind: &str, name: &str) -> bool {
+    let fields = kind::find(kind).map(|kind| kind.fields()).unwrap_or_default();
+    fields.iter().any(|field| field.name == name && field.ty == FieldType::Str)
+}
+
+/// Renders each string in `value` as a template. A template can give a value of any type, unless
+/// the field `needs_string`.
+fn render_value(value: &Value, needs_string: bool, vars: &Vars<'_>) -> Result<Value, String> {
+    match value {
+        Value::Str(text) => {
+            let template = Template::new(text, Scope::Host)?;
+            let rendered = if needs_string {
+                template.text(vars).map(Value::Str)
+            } else {
+                template.value(vars)
+            };
+            rendered.map_err(|why| why.to_string())
+        }
+        Value::List(items) => {
+            let rendered = items.iter().map(|item| render_value(item, false, vars));
+            rendered.collect::<Result<_, _>>().map(Value::List)
+        }
+        Value::Map(entries) => {
+            let rendered = entries
+                .iter()
+                .map(|(key, entry)| Ok((key.clone(), render_value(entry, false, vars)?)));
+            rendered.collect::<Result<_, String>>().map(Value::Map)
+        }
+        Value::Bool(_) | Value::Int(_) => Ok(value.clone()),
+    }
+}
+
+/// The error for an export that the export policy denies.
+fn policy_denial(export: &WantedExport, me: &ThisHost, judge: &Judge) -> Option<String> {
+    let address = export.address(&me.host);
     match judge.ruling(&address, &me.labels) {
         Ruling::Denied(number) => {
             let id = shown(&address.id().to_string());
@@ -201,47 +267,17 @@ fn denied(published: &WantedExport, me: &ThisHost, judge: &Judge) -> Option<Stri
     }
 }
 
-fn fill(
-    resource: &ResourceSpec,
-    published: &mut WantedExport,
-    vars: &Vars<'_>,
-) -> Result<(), String> {
-    let Some(export) = &resource.export else { return Ok(()) };
-    let template = |text: &str| Template::new(text, Scope::Host);
-    if let Some(name) = &export.terms.name {
-        published.name = template(name)?.text(vars).map_err(|why| why.to_string())?;
+/// The error for a secret of Puppet that is not sealed, or for a sealed field without a value.
+fn sealing_mistake(export: &WantedExport, terms: &Terms) -> Option<String> {
+    if export.kind == names::PUPPET && export.fields.is_empty() {
+        return Some(format!(
+            "XE06 puppet[{}] is not published: it has a Sensitive value; add `puppet: {{export: \
+             {{to: [HOST], seal: [data]}}}}` to the site",
+            shown(&export.name)
+        ));
     }
-    for (field, value) in &export.terms.set {
-        published.fields.insert(field.clone(), made(resource, field, value, vars)?);
-    }
-    Ok(())
-}
 
-fn made(
-    resource: &ResourceSpec,
-    field: &str,
-    value: &Value,
-    vars: &Vars<'_>,
-) -> Result<Value, String> {
-    let fields = kind::find(resource.id.kind()).map(|kind| kind.fields()).unwrap_or_default();
-    let is_text = fields.iter().any(|one| one.name == field && one.ty == FieldType::Str);
-    match value {
-        Value::Str(text) => {
-            let template = Template::new(text, Scope::Host)?;
-            let made =
-                if is_text { template.text(vars).map(Value::Str) } else { template.value(vars) };
-            made.map_err(|why| why.to_string())
-        }
-        Value::List(items) => {
-            let items = items.iter().map(|item| made(resource, "", item, vars));
-            items.collect::<Result<_, _>>().map(Value::List)
-        }
-        Value::Map(entries) => {
-            let one = |(key, value): (&String, &Value)| {
-                Ok((key.clone(), made(resource, "", value, vars)?))
-            };
-            entries.iter().map(one).collect::<Result<_, String>>().map(Value::Map)
-        }
-        value => Ok(value.clone()),
-    }
+    let field = terms.seal.iter().find(|field| !export.fields.contains_key(field))?;
+    let id = shown(&format!("{}[{}]", export.kind, export.name));
+    Some(format!("XE06 {id} is not published: `seal` lists `{field}`, but this field has no value"))
 }

@@ -69,7 +69,7 @@ impl Bodies {
 
     /// Removes unused bodies from the cache. The caller passes the digests of the bodies that are
     /// still used by an export.
-    pub(super) fn forget<'a>(&mut self, named: impl Iterator<Item = &'a str>) {
+    pub(super) fn retain<'a>(&mut self, named: impl Iterator<Item = &'a str>) {
         if self.fetched.is_empty() {
             return;
         }

@@ -51,7 +51,7 @@ pub(super) struct Host {
     pub(super) records: BTreeMap<Address, StoredRecord>,
     /// Identifies the host's large exports. The fields of a large export are stored outside its
     /// record.
-    pub(super) apart: BTreeSet<Address>,
+    pub(super) with_body: BTreeSet<Address>,
     /// The number of exports whose fields the local agent still has to fetch. Only a large export
     /// needs this step, because its record does not contain the fields.
     waiting: usize,
@@ -73,14 +73,14 @@ pub(super) struct Host {
     pub(super) lifetimes: BTreeMap<u64, Option<LeaseId>>,
     /// Whether the store has the key `h/HOST`, which holds operator settings such as the host's
     /// labels.
-    pub(super) informed: bool,
+    pub(super) has_settings: bool,
     pub(super) decommissioned: bool,
     /// If true, the records that have arrived so far count as complete, even if they do not match
     /// the host's checksums. The flag is cleared when a record changes.
     pub(super) accepted: bool,
     /// Whether the local agent has received all of the host's latest exports. See
     /// [`Self::is_complete`].
-    pub(super) whole: bool,
+    pub(super) has_all_records: bool,
     /// The host's state at the last call of [`Self::settle`], for example whether it was online.
     /// When this state changes, all exports of the host must be checked again for expiry.
     shown: Shown,
@@ -104,9 +104,9 @@ impl Host {
     pub(super) fn set(&mut self, address: Address, known: Option<StoredRecord>) {
         self.accepted = false;
         if known.as_ref().is_some_and(|known| known.body.is_some()) {
-            self.apart.insert(address.clone());
+            self.with_body.insert(address.clone());
         } else {
-            self.apart.remove(&address);
+            self.with_body.remove(&address);
         }
         let slot = address.slot().to_string();
         if let Some(known) = &known {
@@ -161,8 +161,8 @@ impl Host {
     /// expired.
     pub(super) fn settle(&mut self, followed: Option<&BTreeSet<ExportTopic>>) -> BTreeSet<Address> {
         let mut affected = BTreeSet::new();
-        self.whole = self.is_complete(followed);
-        if self.whole {
+        self.has_all_records = self.is_complete(followed);
+        if self.has_all_records {
             affected = std::mem::take(&mut self.dirty);
             for address in &affected {
                 match self.records.get(address) {
@@ -219,7 +219,7 @@ impl Host {
         named && unnamed.all(|slot| right(slot, None))
     }
 
-    fn publisher(&self) -> Option<&Publisher> {
+    pub(super) fn publisher(&self) -> Option<&Publisher> {
         self.publisher.as_ref()?.0.as_ref()
     }
 
@@ -232,7 +232,11 @@ impl Host {
     pub(super) fn said(&self, name: &HostName) -> Option<Sum> {
         let (_, revision) = self.publisher.as_ref()?;
         let live = self.session_is_live() && !self.decommissioned;
-        Some(convergence::sum_of_set(name, *revision, [live, self.whole && !self.is_downloading()]))
+        Some(convergence::sum_of_set(
+            name,
+            *revision,
+            [live, self.has_all_records && !self.is_downloading()],
+        ))
     }
 
     fn session_is_live(&self) -> bool {
@@ -256,7 +260,7 @@ impl Host {
             return Lookup::Withdrawn;
         }
         let Some(known) = self.settled.get(address) else {
-            return if self.whole { Lookup::Withdrawn } else { Lookup::Undecided };
+            return if self.has_all_records { Lookup::Withdrawn } else { Lookup::Undecided };
         };
         let is_live = is_live(known.life, shown.session, |it| shown.lifetimes.contains(&it));
         if shown.has_left && !is_live {
@@ -278,7 +282,7 @@ impl Host {
     /// Returns the digest of the [`Body`] of each large export from this host. A body holds the
     /// export's fields, which are stored outside the record.
     pub(super) fn bodies(&self) -> impl Iterator<Item = &str> {
-        let known = self.apart.iter().filter_map(|address| self.records.get(address));
+        let known = self.with_body.iter().filter_map(|address| self.records.get(address));
         known.filter_map(|known| known.body.as_ref().map(|body| body.digest.as_str()))
     }
 
@@ -288,7 +292,7 @@ impl Host {
             && self.publisher.is_none()
             && self.present.is_none()
             && self.lifetimes.is_empty()
-            && !self.informed
+            && !self.has_settings
     }
 }
 
@@ -313,12 +317,12 @@ pub(super) struct Summary {
     /// The hosts that are online, sorted by name.
     pub(super) present: Arc<Vec<HostName>>,
     /// The hosts whose latest exports have not all arrived yet.
-    pub(super) open: BTreeSet<HostName>,
+    pub(super) incomplete: BTreeSet<HostName>,
     /// The hosts with at least one large export. The fields of such an export are stored outside
     /// its record.
-    pub(super) apart: BTreeSet<HostName>,
+    pub(super) with_bodies: BTreeSet<HostName>,
     /// The checksum over the exports of all hosts.
-    pub(super) said: Sum,
+    pub(super) checksum: Sum,
 }
 
 impl Summary {
@@ -330,14 +334,14 @@ impl Summary {
             (Ok(at), false) => drop(Arc::make_mut(&mut self.present).remove(at)),
             _ => {}
         }
-        mark(&mut self.open, name, !host.whole);
-        mark(&mut self.apart, name, !host.apart.is_empty());
+        mark(&mut self.incomplete, name, !host.has_all_records);
+        mark(&mut self.with_bodies, name, !host.with_body.is_empty());
         let said = host.said(name);
         if let Some(before) = std::mem::replace(&mut host.counted, said) {
-            self.said.remove(before);
+            self.checksum.remove(before);
         }
         if let Some(now) = said {
-            self.said.add(now);
+            self.checksum.add(now);
         }
     }
 }

@@ -1,17 +1,24 @@
-//! The roster keeps a list of the live exports, and updates it when the store changes. The cost of
-//! an update depends on the size of the change, not on the number of exports.
+//! The roster is a host's copy of the exports in the store. The agent passes it the changes that
+//! other hosts [publish](super::publish), and the [working set](super::working_set) then decides
+//! which of these exports to use. The cost of an update depends on the size of the change, not on
+//! the number of exports.
 //!
 //! A host's exports arrive as separate records, but the roster switches to the new exports all at
-//! once. The exporting host also writes a summary, the publisher record, with a checksum for each
-//! topic (channel and kind). For each watched topic, the roster computes its own checksum from the
-//! records received so far. Until all checksums match, the previous exports stay in use.
+//! once. The exporting host also writes a summary, the *publisher record*, with a checksum for each
+//! *topic* (channel and kind). Until the received records match the checksums of all watched
+//! topics, the previous exports stay in use.
 //!
-//! An export with the lifetime `session` stays live until the session of the publishing agent ends.
-//! The host's presence record names the current session.
+//! An export is *live* until its lifetime has expired. With the lifetime `session`, that happens
+//! when the host's presence record no longer names the session that published the export. The
+//! fields of a large export are stored outside its record, in a *body* that is fetched on demand.
+//!
+//! Each method that changes the roster returns whether the live exports have changed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use self::bodies::Bodies;
+use self::host::{Host, StoredRecord, Summary};
 use super::publish::plan::{OwnRecord, StoredExports};
 use super::records::host::{Presence, Publisher};
 use super::records::keys::{self, Key};
@@ -25,12 +32,27 @@ use quorate_base::store::{Change, Entry, LeaseId, Snapshot};
 mod bodies;
 mod host;
 pub mod interest;
+mod snapshots;
 
-use bodies::Bodies;
-pub use bodies::Wanting;
-use host::{Host, StoredRecord, Summary};
+pub use self::bodies::Wanting;
+pub use self::snapshots::{export_prefixes, outline_of, outline_prefixes, roster_of};
 
-use super::records::keys as names;
+/// The records of all exporting hosts, and the live exports that follow from them.
+#[derive(Debug, Default)]
+pub struct Roster {
+    hosts: BTreeMap<HostName, Host>,
+    /// The hosts whose data has changed since the last [`Roster::update_live_exports`].
+    changed_hosts: BTreeSet<HostName>,
+    live: BTreeMap<Address, Arc<Export>>,
+    /// The addresses that [`Roster::take_changes`] has not reported yet.
+    changed_exports: BTreeSet<Address>,
+    summary: Summary,
+    bodies: Bodies,
+    /// The topics that this agent watches; `None` means all.
+    followed: Option<BTreeSet<ExportTopic>>,
+    /// See [`Roster::without_fields`].
+    drops_fields: bool,
+}
 
 /// A host's presence record, which shows that the host is online.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,9 +79,8 @@ pub enum Lookup<'a> {
 /// An export in the store.
 #[derive(Debug)]
 pub struct PublishedExport<'a> {
-    /// The export.
     pub export: &'a Arc<Export>,
-    /// Its lifetime.
+    /// How long the export stays valid after its host goes offline.
     pub life: Life,
     /// False if the lease of its lifetime has ended.
     pub is_live: bool,
@@ -69,162 +90,273 @@ pub struct PublishedExport<'a> {
     pub is_downloading: bool,
 }
 
-/// Holds the export data that was read from the store. From this data, the roster computes the list
-/// of live exports.
-#[derive(Debug, Default)]
-pub struct Roster {
-    hosts: BTreeMap<HostName, Host>,
-    touched: BTreeSet<HostName>,
-    live: BTreeMap<Address, Arc<Export>>,
-    /// The addresses that [`Roster::take_changes`] has not reported yet.
-    changed: BTreeSet<Address>,
-    summary: Summary,
-    bodies: Bodies,
-    /// The topics that this agent watches; `None` means all.
-    followed: Option<BTreeSet<ExportTopic>>,
-    drops_fields: bool,
-}
-
+// Changes in the store.
 impl Roster {
-    /// A roster whose exports are all empty. That is enough for [`Roster::own`].
+    /// Creates a roster that discards the fields of all exports. [`Roster::own`] needs none.
     pub fn without_fields() -> Self {
         Roster { drops_fields: true, ..Roster::default() }
     }
 
-    /// Replaces everything below `prefix` with this snapshot. Returns whether the live exports have
-    /// changed.
-    pub fn replace(&mut self, prefix: &str, snapshot: Snapshot) -> bool {
-        let there: BTreeSet<&str> =
-            snapshot.entries.iter().map(|entry| entry.key.as_str()).collect();
-        let gone: Vec<String> = self
-            .known_keys()
-            .filter(|key| key.starts_with(prefix) && !there.contains(key.as_str()))
-            .collect();
-        for key in gone {
-            self.delete(&key);
-        }
-        for entry in snapshot.entries {
-            self.put(entry);
-        }
-        self.settle()
-    }
-
     /// Applies the changes one after another. Pass all changes of one store revision in the same
-    /// call. Returns whether the live exports have changed.
+    /// call.
     pub fn apply(&mut self, changes: Vec<Change>) -> bool {
         for change in changes {
             match change {
-                Change::Put(entry) => self.put(entry),
-                Change::Delete { key } => self.delete(&key),
+                Change::Put(entry) => self.put_entry(entry),
+                Change::Delete { key } => self.delete_key(&key),
             }
         }
-        self.settle()
+        self.update_live_exports()
     }
 
-    /// Tracks only these topics (channel and kind) from now on. The roster drops the records of all
-    /// other topics, and no longer waits for such records to arrive. Returns whether the live
-    /// exports have changed.
-    pub fn follow(&mut self, slots: BTreeSet<ExportTopic>) -> bool {
+    /// Replaces everything below `prefix` with this snapshot.
+    pub fn replace(&mut self, prefix: &str, snapshot: Snapshot) -> bool {
+        let stored_keys: BTreeSet<&str> =
+            snapshot.entries.iter().map(|entry| entry.key.as_str()).collect();
+        let deleted_keys: Vec<String> = self
+            .known_keys()
+            .filter(|key| key.starts_with(prefix) && !stored_keys.contains(key.as_str()))
+            .collect();
+
+        for key in deleted_keys {
+            self.delete_key(&key);
+        }
+        for entry in snapshot.entries {
+            self.put_entry(entry);
+        }
+        self.update_live_exports()
+    }
+
+    /// Tracks only these topics from now on. The roster drops the records of all other topics, and
+    /// no longer waits for such records to arrive.
+    pub fn follow(&mut self, topics: BTreeSet<ExportTopic>) -> bool {
+        let is_followed = |address: &Address| topics.contains(&address.slot());
         for (name, host) in &mut self.hosts {
-            let gone = |address: &&Address| !slots.contains(&address.slot());
-            let gone: Vec<Address> = host.records.keys().filter(gone).cloned().collect();
-            for address in gone {
+            let dropped: Vec<Address> =
+                host.records.keys().filter(|address| !is_followed(address)).cloned().collect();
+            for address in dropped {
                 host.set(address, None);
             }
-            host.drop_settled(&slots);
-            self.touched.insert(name.clone());
+            host.drop_settled(&topics);
+            self.changed_hosts.insert(name.clone());
         }
-        let before = self.live.len();
-        self.live.retain(|address, _| slots.contains(&address.slot()));
-        let fewer = self.live.len() != before;
-        self.followed = Some(slots);
-        self.settle() || fewer
+
+        // The hosts have forgotten the dropped exports, so the update below would not remove them.
+        let count_before = self.live.len();
+        self.live.retain(|address, _| is_followed(address));
+        let has_dropped_exports = self.live.len() != count_before;
+
+        self.followed = Some(topics);
+        let has_changed = self.update_live_exports();
+        has_changed || has_dropped_exports
     }
 
-    /// The hosts whose latest exports have not all arrived yet. Each host comes with a flag that
-    /// says whether it is online. An online host will write the missing exports later, but an
-    /// offline host cannot.
-    pub fn incomplete(&self) -> impl Iterator<Item = (&HostName, bool)> {
-        let open = self.summary.open.iter();
-        open.map(|name| (name, self.hosts.get(name).is_some_and(|host| host.present.is_some())))
-    }
-
-    /// Sets the decommissioned hosts. Returns whether the live exports have changed.
-    pub fn decommission(&mut self, gone: &BTreeSet<HostName>) -> bool {
+    /// Replaces the set of decommissioned hosts, whose exports count as withdrawn.
+    pub fn decommission(&mut self, decommissioned: &BTreeSet<HostName>) -> bool {
         let before = self.hosts.iter().filter(|(_, host)| host.decommissioned);
         let before: BTreeSet<HostName> = before.map(|(name, _)| name.clone()).collect();
-        for name in before.symmetric_difference(gone) {
-            let host = self.touch(name);
-            let now = gone.contains(name);
-            (host.informed, host.decommissioned) = (now, now);
+        for name in before.symmetric_difference(decommissioned) {
+            let host = self.edit_host(name);
+            host.decommissioned = decommissioned.contains(name);
+            // The roster forgets a host that has no key in the store, and the flag with it.
+            host.has_settings = host.decommissioned;
         }
-        self.settle()
+        self.update_live_exports()
     }
 
     /// Stops waiting for more records from the host `name`. The records received so far count as
-    /// complete, even if they do not match the host's checksums. Returns whether the live exports
-    /// have changed.
+    /// complete, even if they do not match the host's checksums.
     pub fn accept(&mut self, name: &HostName) -> bool {
         if let Some(host) = self.hosts.get_mut(name) {
             host.accepted = true;
-            self.touched.insert(name.clone());
+            self.changed_hosts.insert(name.clone());
         }
-        self.settle()
+        self.update_live_exports()
     }
 
-    /// Sets the filter that decides which large exports to fetch in full. The fields of a large
-    /// export are stored outside its record. This host fetches them only if `wanting` accepts the
-    /// export. Returns whether the live exports have changed.
+    fn put_entry(&mut self, entry: Entry) {
+        match keys::parse(&entry.key) {
+            Some(Key::Record(address)) => {
+                let record = self.decode_record(&address, &entry);
+                self.put_record(address, record);
+            }
+            Some(Key::Publisher(name)) => {
+                let host = self.edit_host(&name);
+                host.publisher = Some((Publisher::decode(&entry.value), entry.revision));
+                host.accepted = false;
+            }
+            Some(Key::Presence(name)) => {
+                self.edit_host(&name).present = Some(Present {
+                    presence: Presence::decode(&entry.value),
+                    revision: entry.revision,
+                    lease: entry.lease,
+                });
+            }
+            Some(Key::Lifetime(name, seconds)) => {
+                self.edit_host(&name).lifetimes.insert(seconds, entry.lease);
+            }
+            Some(Key::Host(name)) => {
+                let settings = HostSettings::in_effect(&entry.value);
+                let host = self.edit_host(&name);
+                host.has_settings = true;
+                host.decommissioned = settings.is_some_and(|settings| settings.decommissioned);
+            }
+            None => {}
+        }
+    }
+
+    fn decode_record(&self, address: &Address, entry: &Entry) -> StoredRecord {
+        let mut decoded = record::decode(&address.kind, &entry.value);
+        if self.drops_fields {
+            decoded.content = Content::Fields(Fields::new());
+        }
+        StoredRecord {
+            life: decoded.life,
+            generation: decoded.generation,
+            digest: decoded.digest,
+            body: decoded.body,
+            seal: decoded.seal,
+            waits: false,
+            export: Arc::new(Export {
+                address: address.clone(),
+                content: decoded.content,
+                revision: entry.revision,
+                labels: decoded.labels,
+                to: decoded.to,
+            }),
+        }
+    }
+
+    /// Stores a record, with the fields of its body if this host needs them and has fetched them.
+    fn put_record(&mut self, address: Address, record: StoredRecord) {
+        let record = self.bodies.read(record);
+        self.edit_host(&address.from).set(address, Some(record));
+    }
+
+    fn delete_key(&mut self, key: &str) {
+        match keys::parse(key) {
+            Some(Key::Record(address)) => self.edit_host(&address.from).set(address, None),
+            Some(Key::Publisher(name)) => self.edit_host(&name).publisher = None,
+            Some(Key::Presence(name)) => self.edit_host(&name).present = None,
+            Some(Key::Lifetime(name, seconds)) => {
+                self.edit_host(&name).lifetimes.remove(&seconds);
+            }
+            Some(Key::Host(name)) => {
+                let host = self.edit_host(&name);
+                host.has_settings = false;
+                host.decommissioned = false;
+            }
+            None => {}
+        }
+    }
+
+    /// Returns the data of a host, and marks it as changed.
+    fn edit_host(&mut self, name: &HostName) -> &mut Host {
+        self.changed_hosts.insert(name.clone());
+        self.hosts.entry(name.clone()).or_default()
+    }
+
+    /// Updates the live exports of each changed host. Returns whether any of them has changed.
+    fn update_live_exports(&mut self) -> bool {
+        let mut has_changed = false;
+        for name in std::mem::take(&mut self.changed_hosts) {
+            let Some(host) = self.hosts.get_mut(&name) else { continue };
+            for address in host.settle(self.followed.as_ref()) {
+                let current = host.live(&address);
+                let previous = match current {
+                    Some(export) => self.live.insert(address.clone(), Arc::clone(export)),
+                    None => self.live.remove(&address),
+                };
+                has_changed |= previous.as_ref() != current;
+                self.changed_exports.insert(address);
+            }
+
+            self.summary.note(&name, host);
+            if host.is_empty() {
+                self.hosts.remove(&name);
+            }
+        }
+
+        // A fetched body stays in the cache only while a record refers to it.
+        let hosts = self.summary.with_bodies.iter().filter_map(|name| self.hosts.get(name));
+        self.bodies.retain(hosts.flat_map(Host::bodies));
+        has_changed
+    }
+
+    /// The keys of all entries of the store that the roster holds.
+    fn known_keys(&self) -> impl Iterator<Item = String> {
+        self.hosts.iter().flat_map(|(name, host)| {
+            let records = host.records.keys().map(keys::record);
+            let single_keys = [
+                host.publisher.is_some().then(|| keys::publisher(name)),
+                host.present.is_some().then(|| keys::presence(name)),
+                host.has_settings.then(|| host_settings::key(name)),
+            ];
+            let lifetimes = host.lifetimes.keys().map(|seconds| keys::lifetime(name, *seconds));
+            records.chain(single_keys.into_iter().flatten()).chain(lifetimes)
+        })
+    }
+}
+
+// The bodies of large exports.
+impl Roster {
+    /// Sets the filter that decides for which exports this host fetches the bodies.
     pub fn want(&mut self, wanting: Wanting) -> bool {
         self.bodies.wanting = Some(wanting);
-        let apart: Vec<Address> = self.apart().map(|(address, _)| address).collect();
-        for address in apart {
-            let name = address.from.clone();
-            let Some(known) = self.hosts.get(&name).and_then(|host| host.records.get(&address))
-            else {
-                continue;
-            };
-            let known = self.bodies.read(known.clone());
-            self.touch(&name).set(address, Some(known));
-        }
-        self.settle()
+        self.reread_bodies(|_| true)
     }
 
-    /// The bodies that must still be fetched. A body holds the fields of a large export. The map
-    /// key is the body's digest. Each entry also names a host that has published the body.
+    /// The bodies that must still be fetched, by digest. Each comes with a host that has
+    /// published it.
     pub fn missing(&self) -> BTreeMap<String, (HostName, Body)> {
-        let waiting = self.apart().filter(|(_, known)| known.waits);
-        let named = waiting.filter_map(|(address, known)| {
-            let body = known.body.clone()?;
-            Some((body.digest.clone(), (address.from, body)))
-        });
-        named.collect()
+        let mut missing = BTreeMap::new();
+        for (address, record) in self.records_with_body() {
+            if record.waits
+                && let Some(body) = &record.body
+            {
+                missing.insert(body.digest.clone(), (address.from.clone(), body.clone()));
+            }
+        }
+        missing
     }
 
-    /// Stores the fetched fields of a large export. If the fetch failed, `content` holds the error
-    /// instead. Returns whether the live exports have changed.
+    /// Whether any body must still be fetched.
+    pub fn is_downloading(&self) -> bool {
+        self.hosts_with_bodies().any(Host::is_downloading)
+    }
+
+    /// Stores a fetched body. If the fetch has failed, `content` holds the error instead of fields.
     pub fn fetched(&mut self, digest: &str, content: Content) -> bool {
         self.bodies.keep(digest, content);
-        let with_it: Vec<(Address, StoredRecord)> = self
-            .apart()
-            .filter(|(_, known)| known.body.as_ref().is_some_and(|body| body.digest == digest))
-            .map(|(address, known)| (address, known.clone()))
+        self.reread_bodies(|body| body.digest == digest)
+    }
+
+    /// Stores each record with an affected body again, so that it follows the filter and the cache.
+    fn reread_bodies(&mut self, is_affected: impl Fn(&Body) -> bool) -> bool {
+        let affected: Vec<(Address, StoredRecord)> = self
+            .records_with_body()
+            .filter(|(_, record)| record.body.as_ref().is_some_and(&is_affected))
+            .map(|(address, record)| (address.clone(), record.clone()))
             .collect();
-        for (address, known) in with_it {
-            let known = self.bodies.read(known);
-            let name = address.from.clone();
-            self.touch(&name).set(address, Some(known));
+        for (address, record) in affected {
+            self.put_record(address, record);
         }
-        self.settle()
+        self.update_live_exports()
     }
 
-    /// The records of all large exports. Such an export stores its fields outside its record.
-    fn apart(&self) -> impl Iterator<Item = (Address, &StoredRecord)> {
-        let hosts = self.summary.apart.iter().filter_map(|name| self.hosts.get(name));
-        let all = hosts.flat_map(|host| host.apart.iter().map(move |at| (host, at)));
-        all.filter_map(|(host, address)| Some((address.clone(), host.records.get(address)?)))
+    fn records_with_body(&self) -> impl Iterator<Item = (&Address, &StoredRecord)> {
+        self.hosts_with_bodies().flat_map(|host| {
+            host.with_body.iter().filter_map(|address| host.records.get_key_value(address))
+        })
     }
 
+    fn hosts_with_bodies(&self) -> impl Iterator<Item = &Host> {
+        self.summary.with_bodies.iter().filter_map(|name| self.hosts.get(name))
+    }
+}
+
+// Queries.
+impl Roster {
     /// All live exports, sorted by channel, kind, exporting host and name.
     pub fn exports(&self) -> Exports {
         Arc::new(self.live.values().cloned().collect())
@@ -232,7 +364,7 @@ impl Roster {
 
     /// Returns the addresses for which [`Roster::look_up`] may have changed since the last call.
     pub fn take_changes(&mut self) -> BTreeSet<Address> {
-        std::mem::take(&mut self.changed)
+        std::mem::take(&mut self.changed_exports)
     }
 
     /// Finds an export, even if its lease has ended.
@@ -240,37 +372,36 @@ impl Roster {
         self.hosts.get(&address.from).map_or(Lookup::Withdrawn, |host| host.look_up(address))
     }
 
-    /// Whether the fields of a large export must still be fetched.
-    pub fn is_downloading(&self) -> bool {
-        let mut hosts = self.summary.apart.iter().filter_map(|name| self.hosts.get(name));
-        hosts.any(Host::is_downloading)
+    /// The hosts whose latest exports have not all arrived yet. Each host comes with a flag that
+    /// says whether it is online. An online host will write the missing exports later, but an
+    /// offline host cannot.
+    pub fn incomplete(&self) -> impl Iterator<Item = (&HostName, bool)> {
+        self.summary.incomplete.iter().map(|name| (name, self.present(name).is_some()))
     }
 
-    /// Everything that `host` has published in the store, including its export records and its
-    /// publisher record.
-    pub fn own(&self, host: &HostName) -> StoredExports {
-        let Some(known) = self.hosts.get(host) else { return StoredExports::default() };
+    /// What the host `name` has in the store, for a [plan](super::publish::plan). The roster knows
+    /// neither the stored bodies nor the host's permissions, so it leaves both empty.
+    pub fn own(&self, name: &HostName) -> StoredExports {
+        let Some(host) = self.hosts.get(name) else { return StoredExports::default() };
+        let records = host.records.iter();
         StoredExports {
-            revision: known.publisher.as_ref().map(|(_, revision)| *revision),
-            publisher: known.publisher.as_ref().and_then(|(publisher, _)| publisher.clone()),
-            records: known
-                .records
-                .iter()
-                .map(|(address, known)| (address.clone(), OwnRecord::from(known)))
+            revision: host.publisher.as_ref().map(|(_, revision)| *revision),
+            publisher: host.publisher().cloned(),
+            records: records
+                .map(|(address, record)| (address.clone(), OwnRecord::from(record)))
                 .collect(),
             bodies: BTreeMap::new(),
-            lifetimes: known.lifetimes.keys().copied().collect(),
+            lifetimes: host.lifetimes.keys().copied().collect(),
             forbidden: BTreeMap::new(),
         }
     }
 
-    /// The topics in which `host` has exports, according to the summary that the host has
-    /// published.
+    /// The topics in which `host` has exports, according to its publisher record.
     pub fn slots(&self, host: &HostName) -> BTreeSet<ExportTopic> {
-        let known = self.hosts.get(host).and_then(|host| host.publisher.as_ref());
-        let publisher = known.and_then(|(publisher, _)| publisher.as_ref());
-        let slots = publisher.into_iter().flat_map(|publisher| &publisher.slots);
-        slots.filter_map(|slot| ExportTopic::parse(slot)).collect()
+        let Some(publisher) = self.hosts.get(host).and_then(Host::publisher) else {
+            return BTreeSet::new();
+        };
+        publisher.slots.iter().filter_map(|topic| ExportTopic::parse(topic)).collect()
     }
 
     /// The presence record of `host`, if there is one.
@@ -290,169 +421,18 @@ impl Roster {
     /// online, and whether all exports have arrived. Individual exports are not hashed, so hosts
     /// that watch different topics can still compare their digests.
     pub fn digest(&self) -> String {
-        convergence::digest_of_sets(self.summary.said)
+        convergence::digest_of_sets(self.summary.checksum)
     }
 
     /// Whether all records published by `host` have arrived.
     pub fn is_complete(&self, host: &HostName) -> bool {
-        self.hosts.get(host).is_none_or(|host| host.whole)
+        self.hosts.get(host).is_none_or(|host| host.has_all_records)
     }
 
     /// All hosts that are online, sorted by name.
     pub fn present_hosts(&self) -> Arc<Vec<HostName>> {
         Arc::clone(&self.summary.present)
     }
-
-    fn known_keys(&self) -> impl Iterator<Item = String> + '_ {
-        self.hosts.iter().flat_map(|(name, host)| {
-            let publisher = host.publisher.is_some().then(|| keys::publisher(name));
-            let presence = host.present.is_some().then(|| keys::presence(name));
-            let info = host.informed.then(|| host_settings::key(name));
-            let lives = host.lifetimes.keys().map(|seconds| keys::lifetime(name, *seconds));
-            let one = publisher.into_iter().chain(presence).chain(info);
-            host.records.keys().map(keys::record).chain(one).chain(lives)
-        })
-    }
-
-    fn touch(&mut self, name: &HostName) -> &mut Host {
-        self.touched.insert(name.clone());
-        self.hosts.entry(name.clone()).or_default()
-    }
-
-    fn put(&mut self, entry: Entry) {
-        match keys::parse(&entry.key) {
-            Some(Key::Record(address)) => {
-                let mut decoded = record::decode(&address.kind, &entry.value);
-                if self.drops_fields {
-                    decoded.content = Content::Fields(Fields::new());
-                }
-                let known = self.bodies.read(StoredRecord {
-                    life: decoded.life,
-                    generation: decoded.generation,
-                    digest: decoded.digest,
-                    body: decoded.body,
-                    seal: decoded.seal,
-                    waits: false,
-                    export: Arc::new(Export {
-                        address: address.clone(),
-                        content: decoded.content,
-                        revision: entry.revision,
-                        labels: decoded.labels,
-                        to: decoded.to,
-                    }),
-                });
-                let name = address.from.clone();
-                self.touch(&name).set(address, Some(known));
-            }
-            Some(Key::Publisher(name)) => {
-                let publisher = Publisher::decode(&entry.value);
-                let host = self.touch(&name);
-                (host.publisher, host.accepted) = (Some((publisher, entry.revision)), false);
-            }
-            Some(Key::Presence(name)) => {
-                self.touch(&name).present = Some(Present {
-                    presence: Presence::decode(&entry.value),
-                    revision: entry.revision,
-                    lease: entry.lease,
-                });
-            }
-            Some(Key::Lifetime(name, seconds)) => {
-                self.touch(&name).lifetimes.insert(seconds, entry.lease);
-            }
-            Some(Key::Host(name)) => {
-                let host = self.touch(&name);
-                host.informed = true;
-                host.decommissioned =
-                    HostSettings::in_effect(&entry.value).is_some_and(|it| it.decommissioned);
-            }
-            None => {}
-        }
-    }
-
-    fn delete(&mut self, key: &str) {
-        match keys::parse(key) {
-            Some(Key::Record(address)) => {
-                let name = address.from.clone();
-                self.touch(&name).set(address, None);
-            }
-            Some(Key::Publisher(name)) => self.touch(&name).publisher = None,
-            Some(Key::Presence(name)) => self.touch(&name).present = None,
-            Some(Key::Lifetime(name, seconds)) => {
-                self.touch(&name).lifetimes.remove(&seconds);
-            }
-            Some(Key::Host(name)) => {
-                let host = self.touch(&name);
-                (host.informed, host.decommissioned) = (false, false);
-            }
-            None => {}
-        }
-    }
-
-    /// Updates the live exports of each host whose data has changed since the last call.
-    fn settle(&mut self) -> bool {
-        let mut differs = false;
-        for name in std::mem::take(&mut self.touched) {
-            let Some(host) = self.hosts.get_mut(&name) else { continue };
-            for address in host.settle(self.followed.as_ref()) {
-                let other = match host.live(&address) {
-                    Some(export) => {
-                        let old = self.live.insert(address.clone(), export.clone());
-                        old.as_ref() != Some(export)
-                    }
-                    None => self.live.remove(&address).is_some(),
-                };
-                differs |= other;
-                self.changed.insert(address);
-            }
-            self.summary.note(&name, host);
-            if host.is_empty() {
-                self.hosts.remove(&name);
-            }
-        }
-        let apart = self.summary.apart.iter().filter_map(|name| self.hosts.get(name));
-        self.bodies.forget(apart.flat_map(Host::bodies));
-        differs
-    }
-}
-
-/// The prefixes of all store keys needed to list the currently published exports.
-pub fn export_prefixes() -> [String; 4] {
-    [
-        names::records_prefix(),
-        names::publishers_prefix(),
-        names::presence_prefix(),
-        host_settings::prefix(),
-    ]
-}
-
-/// Builds the list of currently published exports from the contents of the store. `snapshots` must
-/// hold one snapshot for each prefix that [`export_prefixes`] returns, in the same order.
-pub fn roster_of(snapshots: impl IntoIterator<Item = Snapshot>) -> Roster {
-    let mut roster = Roster::default();
-    for (prefix, snapshot) in export_prefixes().iter().zip(snapshots) {
-        roster.replace(prefix, snapshot);
-    }
-    // Include the exports of hosts that have not finished publishing.
-    let open: Vec<HostName> = roster.incomplete().map(|(host, _)| host.clone()).collect();
-    for host in open {
-        roster.accept(&host);
-    }
-    roster
-}
-
-/// The prefixes from which [`outline_of`] learns the online hosts and the digest.
-pub fn outline_prefixes() -> [String; 3] {
-    [names::publishers_prefix(), names::presence_prefix(), host_settings::prefix()]
-}
-
-/// Builds a roster without any export from the snapshots of [`outline_prefixes`].
-pub fn outline_of(snapshots: impl IntoIterator<Item = Snapshot>) -> Roster {
-    let mut roster = Roster::default();
-    roster.follow(BTreeSet::new());
-    for (prefix, snapshot) in outline_prefixes().iter().zip(snapshots) {
-        roster.replace(prefix, snapshot);
-    }
-    roster
 }
 
 #[cfg(test)]

@@ -1,11 +1,16 @@
-//! The exports that this host uses. They follow the [`Roster`], which mirrors the store, but an
-//! export never leaves them by accident:
+//! The working set holds the exports that this host uses. The agent updates it from the [`Roster`],
+//! which mirrors the store, and passes its exports to the [collector](super::collector).
 //!
-//! - An export whose lease has ended stays until its host has had time to register again.
-//! - An export that this host cannot use yet keeps its last usable version.
-//! - A saved export stays until the store has given the complete set of its host.
+//! A collect rule may delete a file when its export disappears. So unlike the roster, the working
+//! set never loses an export by accident:
 //!
-//! The cost of an update follows the size of the change.
+//! - An export whose lease has expired stays for a *grace period*, in which its host can register
+//!   again.
+//! - If this host cannot use the new version of an export yet, it keeps the last usable version.
+//!   The new version is then *awaited*.
+//! - After a restart, a saved export stays until all records of its host have been read.
+//!
+//! The cost of an update depends on the size of the change, not on the number of exports.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,40 +31,28 @@ mod grace;
 pub mod saved;
 
 /// If more than this many exports have changed, a list is rebuilt instead of edited.
-const MANY_CHANGES: usize = 64;
+const LIST_EDITS_MAX: usize = 64;
 
-/// What this host can do with the version of an export that it has.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum Usability {
-    /// The rules can read it.
-    #[default]
-    Usable,
-    /// The rules cannot read it, and this host has no files that come from an earlier version.
-    Unusable,
-    /// The rules cannot read it, but this host's files may come from an earlier version.
-    Lost,
+/// The exports that this host uses.
+#[derive(Debug, Default)]
+pub struct WorkingSet {
+    exports: BTreeMap<Address, UsedExport>,
+    /// The topics whose exports have all been read at least once, possibly before a restart.
+    topics: BTreeSet<ExportTopic>,
+    /// The topics that were followed at the last update.
+    followed: Option<BTreeSet<ExportTopic>>,
+    /// The versions in the store that this host may need, but cannot use.
+    awaited: BTreeMap<Address, AwaitedExport>,
+    grace: Grace,
+    /// The exports whose lease would expire during a stall of a few seconds.
+    short_lived: BTreeSet<Address>,
+    /// The exports that may or may not still exist, because records have yet to arrive.
+    undecided: BTreeSet<Address>,
+    /// The addresses that have changed since [`WorkingSet::take_changes`].
+    changed: BTreeSet<Address>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(into = "saved::SavedExport", try_from = "saved::SavedExport")]
-struct UsedExport {
-    export: Arc<Export>,
-    usability: Usability,
-}
-
-/// Why this host cannot use the version of an export that is in the store.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Obstacle {
-    /// The export is for other hosts, or its host has published it with a mistake.
-    NotForThisHost,
-    /// The export is for this host, but its fields cannot be downloaded or decrypted.
-    Fields,
-    /// The record is damaged or has a newer format, so its recipients are not known.
-    Record,
-}
-
-/// The surroundings of an update.
+/// The host that reads the exports: what it needs, and how much of that it has received.
 #[derive(Clone, Copy, Debug)]
 pub struct Reader<'a> {
     /// This host, with its labels and its key.
@@ -74,36 +67,54 @@ pub struct Reader<'a> {
     pub now: Duration,
 }
 
-/// The exports that this host uses.
-#[derive(Debug, Default)]
-pub struct WorkingSet {
-    exports: BTreeMap<Address, UsedExport>,
-    /// The topics for which `exports` has been complete, now or before a restart.
-    topics: BTreeSet<ExportTopic>,
-    /// The topics that were followed at the last update.
-    followed: Option<BTreeSet<ExportTopic>>,
-    awaited: BTreeMap<Address, AwaitedExport>,
-    grace: Grace,
-    /// The exports with a short lifetime.
-    short_lived: BTreeSet<Address>,
-    /// The addresses about which the roster cannot tell yet.
-    undecided: BTreeSet<Address>,
-    /// The addresses that have changed since [`WorkingSet::take_changes`].
-    changed: BTreeSet<Address>,
+/// What this host can do with the version of an export that it has.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Usability {
+    /// The rules can read it.
+    #[default]
+    Usable,
+    /// The rules cannot read it, and this host has no files that come from an earlier version.
+    Unusable,
+    /// The rules cannot read it, but this host's files may come from an earlier version.
+    Lost,
+}
+
+/// The version of an export that is in the working set.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(into = "saved::SavedExport", try_from = "saved::SavedExport")]
+struct UsedExport {
+    export: Arc<Export>,
+    usability: Usability,
+}
+
+/// Why this host cannot use the version of an export that is in the store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Obstacle {
+    /// The export is for other hosts, or its host has published it with a mistake.
+    NotForThisHost,
+    /// The export is for this host, but its fields cannot be downloaded or decrypted.
+    UnreadableFields,
+    /// The record is damaged or has a newer format, so its recipients are not known.
+    UnreadableRecord,
 }
 
 impl WorkingSet {
-    /// Goes on with the exports that an earlier agent has saved. `me` has this host's present key.
+    /// Restores the exports that the agent saved before it restarted.
     pub fn resume(saved: saved::SavedExports, me: &ThisHost) -> Self {
         let mut set = WorkingSet { topics: saved.header.topics, ..WorkingSet::default() };
         for (address, mut used) in saved.exports {
+            // The key or the labels of this host may have changed since the export was saved.
             if used.usability == Usability::Usable {
-                used.usability = match obstacle(&used.export, false, me) {
+                used.usability = match find_obstacle(&used.export, false, me) {
                     None => Usability::Usable,
-                    Some(Obstacle::Fields) => Usability::Lost,
-                    Some(Obstacle::NotForThisHost | Obstacle::Record) => Usability::Unusable,
+                    Some(Obstacle::UnreadableFields) => Usability::Lost,
+                    Some(Obstacle::NotForThisHost | Obstacle::UnreadableRecord) => {
+                        Usability::Unusable
+                    }
                 };
             }
+            // The roster reports no change for an export that was withdrawn in the meantime.
             set.undecided.insert(address);
             set.put(used);
         }
@@ -111,68 +122,78 @@ impl WorkingSet {
         set
     }
 
-    /// Takes over the changes of the roster.
+    /// Applies the changes that the roster has seen since the last update.
     pub fn update(&mut self, roster: &mut Roster, reader: Reader<'_>) {
-        self.follow(reader.followed);
+        self.follow_topics(reader.followed);
 
-        let mut open = std::mem::take(&mut self.undecided);
-        open.append(&mut roster.take_changes());
-        for address in open {
+        let mut to_check = std::mem::take(&mut self.undecided);
+        to_check.append(&mut roster.take_changes());
+        for address in to_check {
             let topic = address.slot();
             if !reader.followed.contains(&topic) {
                 continue;
             }
-            if !reader.read.contains(&topic) {
-                self.undecided.insert(address);
-                continue;
-            }
-            match roster.look_up(&address) {
-                Lookup::Undecided => drop(self.undecided.insert(address)),
+
+            // Until a topic has been read, the roster could report its exports as withdrawn.
+            let is_read = reader.read.contains(&topic);
+            let lookup = if is_read { roster.look_up(&address) } else { Lookup::Undecided };
+            match lookup {
+                Lookup::Found(published) => self.update_export(&published, reader),
                 Lookup::Withdrawn => self.remove(&address),
-                Lookup::Found(published) => self.take(&published, reader),
+                Lookup::Undecided => {
+                    self.undecided.insert(address);
+                }
             }
         }
 
-        if !reader.read.is_subset(&self.topics) && self.has_everything(roster) {
+        let has_new_topics = !reader.read.is_subset(&self.topics);
+        if has_new_topics && self.has_all_exports(roster) {
             self.topics.extend(reader.read.iter().cloned());
         }
     }
 
-    /// Whether no export is still on its way into this set.
-    fn has_everything(&self, roster: &Roster) -> bool {
-        roster.incomplete().next().is_none()
-            && !roster.is_downloading()
-            && self.grace.addresses().all(|address| self.exports.contains_key(address))
-    }
-
-    fn follow(&mut self, followed: &BTreeSet<ExportTopic>) {
+    /// Drops the exports of the topics that the rules no longer need.
+    fn follow_topics(&mut self, followed: &BTreeSet<ExportTopic>) {
         if self.followed.as_ref() == Some(followed) {
             return;
         }
         self.followed = Some(followed.clone());
         self.topics.retain(|topic| followed.contains(topic));
-        let all = self.exports.keys().chain(self.grace.addresses());
+
+        let known = self.exports.keys().chain(self.grace.addresses());
         let dropped: Vec<Address> =
-            all.filter(|address| !followed.contains(&address.slot())).cloned().collect();
+            known.filter(|address| !followed.contains(&address.slot())).cloned().collect();
         for address in dropped {
             self.remove(&address);
         }
     }
 
-    fn take(&mut self, published: &PublishedExport<'_>, reader: Reader<'_>) {
+    /// Whether no export is still on its way into this set, as a record, as a body, or from a host
+    /// that may yet register again.
+    fn has_all_exports(&self, roster: &Roster) -> bool {
+        let has_all_records = roster.incomplete().next().is_none() && !roster.is_downloading();
+        has_all_records && self.grace.addresses().all(|address| self.exports.contains_key(address))
+    }
+
+    /// Brings one export up to date with the version in the store.
+    fn update_export(&mut self, published: &PublishedExport<'_>, reader: Reader<'_>) {
         let address = &published.export.address;
         let is_first_read = !self.topics.contains(&address.slot());
+
         if published.is_live {
             self.grace.end(address);
         } else if self.exports.contains_key(address) {
             self.grace.begin(address, published.life, reader.now);
         } else {
-            // Without a saved state, an outage hides which hosts were running before it.
+            // An expired export never enters the set. But without a saved state, an outage hides
+            // which hosts were running before it, so the first read waits for them to return.
             if is_first_read && self.grace.follows_outage(published.life, reader.now) {
                 self.grace.begin(address, published.life, reader.now);
             }
             return;
         }
+
+        // The roster reports the export again when its body has arrived.
         if published.is_downloading {
             return;
         }
@@ -182,21 +203,38 @@ impl WorkingSet {
         } else {
             self.short_lived.remove(address);
         }
+        self.use_or_await_version(published, is_first_read, reader);
+    }
 
+    /// Puts the published version into the set, unless an unreadable version would replace a usable
+    /// one.
+    fn use_or_await_version(
+        &mut self,
+        published: &PublishedExport<'_>,
+        is_first_read: bool,
+        reader: Reader<'_>,
+    ) {
+        let address = &published.export.address;
         let export = Arc::clone(published.export);
-        let before = self.exports.get(address).map(|used| used.usability);
-        let usability = match (obstacle(&export, published.has_body, reader.me), before) {
+        let obstacle = find_obstacle(&export, published.has_body, reader.me);
+        let previous = self.exports.get(address).map(|used| used.usability);
+
+        let usability = match (obstacle, previous) {
             (None, _) => Usability::Usable,
             (Some(Obstacle::NotForThisHost), _) => Usability::Unusable,
-            // No rule selects the export now. A later rule may find a file that has it already.
-            (Some(Obstacle::Fields), _) if !reader.wanting.wants(&export) => Usability::Lost,
+            // No rule selects the export now, but a later rule may find a file that contains it.
+            (Some(Obstacle::UnreadableFields), _) if !reader.wanting.wants(&export) => {
+                Usability::Lost
+            }
             (Some(_), Some(Usability::Usable)) => {
                 let awaited = AwaitedExport { export, earlier: EarlierVersion::InUse };
                 self.awaited.insert(address.clone(), awaited);
                 return;
             }
-            (Some(Obstacle::Fields), Some(Usability::Lost)) => Usability::Lost,
-            (Some(Obstacle::Fields), None) if is_first_read => Usability::Lost,
+            (Some(Obstacle::UnreadableFields), Some(Usability::Lost)) => Usability::Lost,
+            // Rules wait for a lost export. If one that appears after the first read counted as
+            // lost, any host could freeze the lists of all others.
+            (Some(Obstacle::UnreadableFields), None) if is_first_read => Usability::Lost,
             (Some(_), _) => Usability::Unusable,
         };
         self.put(UsedExport { export, usability });
@@ -211,6 +249,7 @@ impl WorkingSet {
         } else {
             self.awaited.remove(&address);
         }
+
         if self.exports.get(&address) != Some(&used) {
             self.changed.insert(address.clone());
             self.exports.insert(address, used);
@@ -226,19 +265,20 @@ impl WorkingSet {
         }
     }
 
-    /// Notes that the store does not work, or has just come back. All hosts get time to return.
+    /// Notes that the store is down, or has just come back. All hosts get time to register again.
     pub fn note_outage(&mut self, now: Duration) {
         self.grace.note_outage(now);
     }
 
-    /// Notes that the store has worked for this long. Exports whose time is over leave the set.
+    /// Counts down the grace periods by the time that the store has `worked`, and removes the
+    /// exports whose period is over.
     pub fn count(&mut self, worked: Duration) {
         for address in self.grace.count(worked) {
             self.remove(&address);
         }
     }
 
-    /// Whether a stall of a few seconds would end the lease of an export.
+    /// Whether a stall of a few seconds would make the lease of an export expire.
     pub fn has_short_lifetimes(&self) -> bool {
         !self.short_lived.is_empty()
     }
@@ -248,7 +288,8 @@ impl WorkingSet {
         self.grace.addresses().next().map(|address| &address.from)
     }
 
-    /// Whether the store has an older version of an export than this set. Only a restore does that.
+    /// Whether this set has a newer version of an export than the store, which shows that the store
+    /// was restored from a snapshot.
     pub fn is_newer_than(&self, records: &Snapshot) -> bool {
         records.entries.iter().any(|entry| {
             let Some(Key::Record(address)) = keys::parse(&entry.key) else { return false };
@@ -276,43 +317,45 @@ impl WorkingSet {
         std::mem::take(&mut self.changed)
     }
 
-    /// Whether these are many of the exports, and more than half of them.
+    /// Whether more than half of the exports have changed. A few changes never count as most.
     pub fn are_most(&self, changed: &BTreeSet<Address>) -> bool {
-        changed.len() > MANY_CHANGES.max(self.exports.len() / 2)
+        changed.len() > LIST_EDITS_MAX.max(self.exports.len() / 2)
     }
 
     /// Brings a list of [`WorkingSet::exports`] up to date. Clones of the list are not changed.
     pub fn catch_up(&self, list: &mut Exports, changed: &BTreeSet<Address>) {
-        if changed.len() > MANY_CHANGES {
+        if changed.len() > LIST_EDITS_MAX {
             *list = self.exports();
             return;
         }
+
         for address in changed {
             let list = Arc::make_mut(list);
-            let at = list.binary_search_by(|export| export.address.cmp(address));
-            match (at, self.exports.get(address)) {
-                (Ok(at), Some(used)) => list[at] = Arc::clone(&used.export),
-                (Ok(at), None) => drop(list.remove(at)),
-                (Err(at), Some(used)) => list.insert(at, Arc::clone(&used.export)),
+            let position = list.binary_search_by(|export| export.address.cmp(address));
+            match (position, self.exports.get(address)) {
+                (Ok(index), Some(used)) => list[index] = Arc::clone(&used.export),
+                (Ok(index), None) => drop(list.remove(index)),
+                (Err(index), Some(used)) => list.insert(index, Arc::clone(&used.export)),
                 (Err(_), None) => {}
             }
         }
     }
 }
 
-/// `has_body` says that the record is valid, and that its fields are stored outside it.
-fn obstacle(export: &Export, has_body: bool, me: &ThisHost) -> Option<Obstacle> {
-    let is_recipient = || is_among(&export.to, &me.host, &me.labels);
+/// Finds the reason why this host cannot use an export, if there is one. `has_body` says that the
+/// record is valid, and that the fields are stored outside it.
+fn find_obstacle(export: &Export, has_body: bool, me: &ThisHost) -> Option<Obstacle> {
     match &export.content {
+        // The collector checks the recipients of an export that it can read.
         Content::Fields(_) => None,
-        _ if !is_recipient() => Some(Obstacle::NotForThisHost),
+        _ if !is_among(&export.to, &me.host, &me.labels) => Some(Obstacle::NotForThisHost),
         Content::Sealed(sealed) => match sealing::open(export, sealed, me) {
             Ok(_) => None,
-            Err((ReasonCode::Xc13, _)) => Some(Obstacle::Fields),
+            Err((ReasonCode::Xc13, _)) => Some(Obstacle::UnreadableFields),
             Err(_) => Some(Obstacle::NotForThisHost),
         },
-        Content::Unknown(_) | Content::Broken(_) if has_body => Some(Obstacle::Fields),
-        Content::Unknown(_) | Content::Broken(_) => Some(Obstacle::Record),
+        Content::Unknown(_) | Content::Broken(_) if has_body => Some(Obstacle::UnreadableFields),
+        Content::Unknown(_) | Content::Broken(_) => Some(Obstacle::UnreadableRecord),
     }
 }
 

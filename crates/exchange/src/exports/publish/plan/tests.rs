@@ -3,14 +3,15 @@
 
 use proptest::prelude::*;
 
+use super::transactions::byte_size;
 use super::*;
-use crate::exports::records::host::Presence;
-use crate::exports::records::record::Seal;
+use crate::exports::records::host::{Presence, Publisher};
+use crate::exports::records::record::{BODY_BYTES_MAX, Seal};
 use crate::exports::roster::Roster;
 use crate::exports::{Content, Export, ExportTopic};
 use quorate_base::ident::ResourceId;
-use quorate_base::spec::Value;
-use quorate_base::store::{Change, Entry, Snapshot};
+use quorate_base::spec::{Fields, HostSelector, Value};
+use quorate_base::store::{Change, Compare, Entry, Snapshot};
 
 fn me() -> HostName {
     HostName::parse("web1").unwrap()
@@ -105,7 +106,7 @@ impl Model {
         let plan = plan(&me(), &self.own(), wanted, &session(name));
         for txn in plan.txns.iter().take(stop) {
             assert!(txn.then.len() <= OPS_MAX + 1, "one operation is left for the presence");
-            assert!(txn.then.iter().map(size).sum::<usize>() <= BYTES_MAX);
+            assert!(txn.then.iter().map(byte_size).sum::<usize>() <= BYTES_MAX);
             assert!(self.commit(txn), "nobody else writes");
         }
         plan
@@ -253,9 +254,9 @@ fn export_that_exceeds_the_room_of_its_host_is_refused() {
     let address =
         Address { channel: "default".into(), kind: "file".into(), from: me(), name: "f".into() };
     let mut total = HOST_BYTES_MAX - 4;
-    assert_eq!(make_room(&mut total, &address, &export), Ok(()));
+    assert_eq!(reserve_space(&mut total, &address, &export), Ok(()));
     let want = "XE02 file[f] is not published: the exports of this host would exceed 128 MiB";
-    assert_eq!(make_room(&mut total, &address, &export), Err(want.to_owned()));
+    assert_eq!(reserve_space(&mut total, &address, &export), Err(want.to_owned()));
     assert_eq!(total, HOST_BYTES_MAX);
 }
 
@@ -327,8 +328,10 @@ fn large_fields_are_written_before_their_record() {
     let first = plan(&me(), &own(BTreeMap::new()), &[large.clone(), large.clone()], &session("s"));
     let count = |txns: &[Txn]| txns.iter().map(|txn| txn.then.len()).sum::<usize>();
     assert_eq!((count(&first.bodies), first.bodies.len(), first.exports), (3, 2, 1));
-    assert!(first.bodies.iter().all(|txn| txn.then.iter().map(size).sum::<usize>() <= BYTES_MAX));
-    let record = first.txns[0].then.iter().map(size).max().unwrap();
+    assert!(
+        first.bodies.iter().all(|txn| txn.then.iter().map(byte_size).sum::<usize>() <= BYTES_MAX)
+    );
+    let record = first.txns[0].then.iter().map(byte_size).max().unwrap();
     assert!(record < 1_000, "the record names its body: {record} bytes");
     let digest = record::digest(&large.fields);
     let there = BTreeMap::from([(digest.clone(), BTreeSet::from([0, 2]))]);
