@@ -9,32 +9,11 @@ use std::sync::Arc;
 
 use super::messages::{Message, accept_command};
 use super::outcome::subject;
-use super::{Context, Rule};
+use super::{AwaitedExport, Context, EarlierVersion, Rule};
 use crate::exports::operator_settings::policy::Ruling;
 use crate::exports::records::record::shown;
 use crate::exports::{Content, Export, ReasonCode, sealing};
 use quorate_template::matching::is_among;
-
-/// A version of an export that this host cannot use yet.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct AwaitedExport {
-    /// What is known about the version.
-    pub export: Arc<Export>,
-    /// What this host has instead.
-    pub earlier: EarlierVersion,
-}
-
-/// What a host has instead of an [`AwaitedExport`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum EarlierVersion {
-    /// The list of exports has the last usable version.
-    InUse,
-    /// Nothing, but the files of this host may come from an earlier version.
-    Lost,
-    /// Nothing, because this host has not published its own export yet. These rules cannot wait for
-    /// the export, because the export depends on them.
-    Unpublished(BTreeSet<Arc<str>>),
-}
 
 /// The effect of all awaited exports on the rules.
 #[derive(Default)]
@@ -110,7 +89,7 @@ pub(super) fn is_admitted(context: &Context<'_>, export: &Export) -> bool {
     let Ok(policy) = &*context.rules.policy else { return false };
     let ruling = policy.ruling(address, context.labels_of(&address.from));
     is_among(&export.to, &context.me.host, &context.me.labels)
-        && !context.site.is_decommissioned(&address.from)
+        && !context.settings.is_decommissioned(&address.from)
         && !matches!(ruling, Ruling::Denied(_))
 }
 

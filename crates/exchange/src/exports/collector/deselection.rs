@@ -54,7 +54,7 @@ struct RuleSelector {
 impl Collector {
     /// `None` before the first step.
     pub fn selector(&self, own_program: Option<Arc<Program>>) -> Option<Arc<dyn Selector>> {
-        let (me, site) = self.place.clone()?;
+        let (me, site) = self.compiled_for.clone()?;
         Some(Arc::new(RuleSelector {
             me,
             site,

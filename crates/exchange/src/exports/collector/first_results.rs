@@ -83,7 +83,7 @@ impl FirstResults {
     pub(super) fn follow(&mut self, rules: &[&Arc<FullRule>], earlier: &EarlierNames) {
         for rule in rules {
             let inherited = earlier.get(&rule.id).and_then(|name| self.rules.get(&**name));
-            self.note(rule, inherited.copied());
+            self.record(rule, inherited.copied());
         }
         if self.rules.len() > KEYS_MAX {
             let keys = rules.iter().flat_map(|rule| keys(rule));
@@ -92,10 +92,15 @@ impl FirstResults {
         }
     }
 
-    /// Takes the present result of a rule, and returns the best one so far.
-    pub(super) fn note(&mut self, rule: &FullRule, now: Option<RuleResult>) -> Option<RuleResult> {
+    /// Records the present result of a rule, and returns the best one so far.
+    pub(super) fn record(
+        &mut self,
+        rule: &FullRule,
+        result: Option<RuleResult>,
+    ) -> Option<RuleResult> {
         let keys = keys(rule);
-        let mut best = keys.iter().filter_map(|key| self.rules.get(key).copied()).chain(now).max();
+        let mut best =
+            keys.iter().filter_map(|key| self.rules.get(key).copied()).chain(result).max();
         if self.is_unknown {
             best = best.max(Some(RuleResult::Held));
         }

@@ -269,7 +269,7 @@ impl Guard {
         let is_revoked = |address: &Address| {
             let is_drained = context.draining.contains(address) && !found.is_empty();
             let may_leave = is_drained || context.is_drop_confirmed(&rule.id, address);
-            context.site.is_decommissioned(&address.from)
+            context.settings.is_decommissioned(&address.from)
                 || (may_leave && !has_address(found, address))
         };
         let mut is_whole = true;

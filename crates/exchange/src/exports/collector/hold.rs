@@ -166,8 +166,8 @@ impl Holds {
         names
     }
 
-    /// Call this when the rules or the site settings have changed. All rules with `wait` then apply
-    /// their pending changes in the next step, and the kept exports are judged again.
+    /// Call this when the rules or the operator's settings have changed. All rules with `wait` then
+    /// apply their pending changes in the next step, and the kept exports are judged again.
     pub(super) fn rules_changed(&mut self) {
         for hold in self.rules.values_mut() {
             hold.settled = None;

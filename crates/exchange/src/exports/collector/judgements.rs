@@ -165,7 +165,7 @@ impl Sorted {
                 // An excluded export (XC14), such as one that the policy denies, always goes into
                 // `held`. This matters for a rule with `gone: freeze`. Such a rule keeps managing a
                 // resource that it no longer collects, but must not keep an excluded one.
-                // `hold::freeze` detects exclusions only in the list `held`, so it would miss an
+                // `last_set::freeze` finds exclusions only in the list `held`, so it would miss an
                 // exclusion in `sealed_for_others`.
                 let is_for_others = reason.code != ReasonCode::Xc14
                     && matches!(export.content, Content::Sealed(_))
@@ -209,7 +209,7 @@ impl Context<'_> {
             return Vec::new();
         }
         let host_labels = self.labels_of(&address.from);
-        if self.site.hosts.get(&address.from).is_some_and(|info| info.decommissioned) {
+        if self.settings.hosts.get(&address.from).is_some_and(|info| info.decommissioned) {
             trace.say("host", "removed");
             return excluded(ReasonCode::Xc14, "the exporting host was removed");
         }
@@ -222,7 +222,7 @@ impl Context<'_> {
             Ruling::Denied(number) => {
                 trace.say(
                     "policy",
-                    format!("denied by {}", trace_log::policy_rule(number, &self.site.policy)),
+                    format!("denied by {}", trace_log::policy_rule(number, &self.settings.policy)),
                 );
                 let text = format!("rule {number} of the export policy denies it");
                 return excluded(ReasonCode::Xc14, &text);
@@ -230,7 +230,7 @@ impl Context<'_> {
             Ruling::Allowed(number) => {
                 trace.say(
                     "policy",
-                    format!("allow ({})", trace_log::policy_rule(number, &self.site.policy)),
+                    format!("allow ({})", trace_log::policy_rule(number, &self.settings.policy)),
                 );
             }
             Ruling::Silent => trace.say("policy", "allow (no policy rule matches)"),

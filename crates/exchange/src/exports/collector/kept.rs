@@ -144,7 +144,7 @@ pub struct SelectingRule {
 /// The rules that select each export of `input`, for a check.
 pub fn selecting_rules(input: Input<'_>) -> Vec<SelectingRule> {
     let mut collector = Collector::default();
-    collector.compile(Duration::ZERO, &input);
+    collector.compile_rules(Duration::ZERO, &input);
     let program = collector.program_here(input.program);
     let context =
         Context::new(Duration::ZERO, &input, &program, &collector.rules, &collector.local);
@@ -214,7 +214,7 @@ impl Collector {
     fn has_export_for(&self, rule: usize, resource: &Collected, withdrawn: &Address) -> bool {
         let mut exports = selected(self.judgements.all(), rule).peekable();
         // A resource that is gathered from no export at all names this host.
-        let is_own = self.place.as_ref().is_some_and(|(me, _)| me.host == withdrawn.from);
+        let is_own = self.compiled_for.as_ref().is_some_and(|(me, _)| me.host == withdrawn.from);
         if is_own && exports.peek().is_none() && resource.from.len() == 1 {
             return true;
         }

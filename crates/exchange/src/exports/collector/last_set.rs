@@ -58,7 +58,7 @@ fn is_barred(context: &Context<'_>, rule: &CompiledRule, one: &Collected) -> boo
     let named = rule.name.is_some() || rule.gather.is_some();
     !one.from.is_empty()
         && hosts.all(|from| {
-            let gone = context.site.hosts.get(from).is_some_and(|info| info.decommissioned);
+            let gone = context.settings.hosts.get(from).is_some_and(|info| info.decommissioned);
             let denied = |channel: &String| {
                 let address = Address {
                     channel: channel.clone(),

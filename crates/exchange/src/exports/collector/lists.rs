@@ -110,10 +110,10 @@ impl Context<'_> {
         let is_withdrawn = export.paths().iter().any(|path| self.withdrawn.contains(path));
         self.export_at(export).is_none()
             && !is_withdrawn
-            && !self.site.is_decommissioned(&export.from)
+            && !self.settings.is_decommissioned(&export.from)
             && rule.declared.channels.contains(&export.channel)
             && rule.declared.kinds.contains(&export.kind)
-            && super::deselection::may_select_missing(rule, export, self.site, self.me)
+            && super::deselection::may_select_missing(rule, export, self.settings, self.me)
     }
 }
 

@@ -50,7 +50,7 @@ impl Message {
     }
 
     /// Reports a template of a rule whose result may not be meant.
-    pub(super) fn surprise(rule: &super::rule::CompiledRule) -> Option<Self> {
+    pub(super) fn template_warning(rule: &super::rule::CompiledRule) -> Option<Self> {
         let text = format!("in a template of the rule {}, {}", rule.declared.id, rule.warning()?);
         Some(Message { kind: ProblemKind::ExportWarning, ..Message::new(ReasonCode::Xc05, &text) })
     }

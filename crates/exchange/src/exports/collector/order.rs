@@ -2,8 +2,9 @@
 //! resources run before or after other resources. If a rule's edges would create a cycle, the agent
 //! does not apply the resources that this rule collected. All other resources still run.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
+use super::context::Followers;
 use super::{Context, Message, Rules};
 use crate::exports::ReasonCode;
 use quorate_base::diag::Span;
@@ -80,7 +81,7 @@ fn references(rule: &FullRule) -> impl Iterator<Item = &Reference> {
 }
 
 fn of_rule<'a>(rule: &'a FullRule, resources: &'a [Collected]) -> Vec<EdgeSpec> {
-    let mine = made_by(&rule.id, resources);
+    let mine = resources_of_rule(&rule.id, resources);
     let mut edges = Vec::new();
     let mut link = |from: &ResourceId, to: &ResourceId, notify| {
         if from != to {
@@ -90,7 +91,7 @@ fn of_rule<'a>(rule: &'a FullRule, resources: &'a [Collected]) -> Vec<EdgeSpec> 
         }
     };
     let all = |list: &'a [Reference]| -> Vec<&'a ResourceId> {
-        list.iter().flat_map(|one| behind(one, resources)).collect()
+        list.iter().flat_map(|one| resolve_reference(one, resources)).collect()
     };
     let (after, before, notify) = (all(&rule.after), all(&rule.before), all(&rule.notify));
     for own in mine {
@@ -105,28 +106,26 @@ fn of_rule<'a>(rule: &'a FullRule, resources: &'a [Collected]) -> Vec<EdgeSpec> 
 /// orders them before 3 others adds 30 edges. Those other resources may be collected too, so the
 /// number of edges can grow quadratically with the number of exports.
 fn count(rule: &FullRule, resources: &[Collected]) -> usize {
-    let others: usize = references(rule).map(|one| behind(one, resources).len()).sum();
-    made_by(&rule.id, resources).len().saturating_mul(others)
+    let others: usize = references(rule).map(|one| resolve_reference(one, resources).len()).sum();
+    resources_of_rule(&rule.id, resources).len().saturating_mul(others)
 }
 
-pub(super) fn made_by<'a>(id: &str, resources: &'a [Collected]) -> Vec<&'a ResourceId> {
+pub(super) fn resources_of_rule<'a>(id: &str, resources: &'a [Collected]) -> Vec<&'a ResourceId> {
     let mine = |one: &&Collected| one.rule.as_deref() == Some(id);
     resources.iter().filter(mine).map(|one| &one.id).collect()
 }
 
 /// Returns the resources that `reference` stands for. A reference names either one resource or a
 /// collect rule. A rule stands for all resources that it has collected.
-pub(super) fn behind<'a>(
+pub(super) fn resolve_reference<'a>(
     reference: &'a Reference,
     resources: &'a [Collected],
 ) -> Vec<&'a ResourceId> {
     match reference {
         Reference::Resource(id) => vec![id],
-        Reference::Rule(rule) => made_by(rule, resources),
+        Reference::Rule(rule) => resources_of_rule(rule, resources),
     }
 }
-
-pub(super) type Followers = BTreeMap<ResourceId, BTreeSet<ResourceId>>;
 
 fn add(after: &mut Followers, edge: &EdgeSpec) {
     after.entry(edge.from.clone()).or_default().insert(edge.to.clone());

@@ -237,7 +237,8 @@ pub struct Collection {
 /// The error for an export whose kind this agent does not know.
 pub(super) const UNKNOWN_KIND: &str = "this version of quorate does not know its kind";
 
-/// The edges between other resources that follow from the rules. They give way to a cycle.
+/// The edges between other resources that follow from the rules. An edge that would close a
+/// cycle is omitted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ImpliedEdges {
     /// From the resources before an empty rule to those after it.

@@ -1,23 +1,35 @@
-//! Gives each rule its place in the graph: the order and the refreshes that hold whatever
-//! resources the rule has at the moment.
+//! Gives each collect rule its position in the graph, at the end of a step of the collector.
 //!
-//! A rule is not a vertex, because that would appear in every count, picture and plan.
+//! A rule is not a vertex, because a vertex would appear in every count, diagram and plan. So
+//! [`super::order`] attaches the rule's `after`, `before` and `notify` to the resources that the
+//! rule has at the moment. That leaves three gaps, which this file closes:
+//!
+//! - Before a rule has had its first result, the resources after it must wait. The rule's
+//!   [`RulePlace`] tells the engine which resources these are.
+//! - A rule without resources must still order its neighbours.
+//! - When a directory with `purge` deletes a file of the rule, the rule's `notify` must take
+//!   effect, although the file is no longer a resource.
+//!
+//! The edges for the last two cases are the [`ImpliedEdges`].
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::Arc;
 
+use super::context::Context;
 use super::first_results::{FirstResults, RuleResult};
 use super::hold::Holds;
 use super::occupied::Subject;
-use super::order::{EDGES_MAX, behind, made_by};
-use super::{Context, ImpliedEdges};
+use super::order::{EDGES_MAX, resolve_reference, resources_of_rule};
+use super::outcome::ImpliedEdges;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::rule::Reference;
 use quorate_engine::graph::{Collected, RuleOrder, RulePlace, RuleWait};
 use quorate_template::FullRule;
 
-/// `results` has the present result of each rule that has one.
-pub(super) fn of_rules(
+/// Returns the place of each rule, and records its result in `first_results`. A rule is missing
+/// from `results` while it is still reading its exports.
+pub(super) fn place_rules(
     context: &Context<'_>,
     resources: &[Collected],
     results: &BTreeMap<Arc<str>, RuleResult>,
@@ -33,101 +45,145 @@ pub(super) fn of_rules(
 
         let result = results.get(&rule.id).copied();
         if result.is_some() {
-            place.notifies = named(&rule.notify, resources).cloned().collect();
+            place.notifies = resolve_references(&rule.notify, resources).cloned().collect();
         }
+
+        // Later resources wait only for the rule's first result on this host, so that no repair
+        // depends on the store afterwards. If the rule's `expect` blocks, a held result is not
+        // enough: the rule must have applied its exports.
+        let best_result = first_results.record(rule, result);
         let needed = if rule.expect.block { RuleResult::Applied } else { RuleResult::Held };
-        if first_results.note(rule, result) < Some(needed) {
-            place.wait = Some(wait(context, rule, resources));
+        if best_result.is_none_or(|best| best < needed) {
+            place.wait = Some(wait_for_first_result(context, rule, resources));
         }
         places.push(place);
     }
     places
 }
 
-fn wait(context: &Context<'_>, rule: &FullRule, resources: &[Collected]) -> RuleWait {
+/// Lists the resources that must wait for `rule`: the local resources after it, and the resources
+/// of the rules after it.
+fn wait_for_first_result(
+    context: &Context<'_>,
+    rule: &FullRule,
+    resources: &[Collected],
+) -> RuleWait {
     let order = context.local.order.get_or_init(|| RuleOrder::of(context.program));
-    let mut later = order.after(&rule.id);
-    for other in &later.rules {
-        later.resources.extend(made_by(other, resources).into_iter().cloned());
+    let later = order.after(&rule.id);
+
+    let mut waiting = later.resources;
+    for later_rule in &later.rules {
+        waiting.extend(resources_of_rule(later_rule, resources).into_iter().cloned());
     }
-    RuleWait { min: rule.expect.block.then_some(rule.expect.min), resources: later.resources }
+    RuleWait { min: rule.expect.block.then_some(rule.expect.min), resources: waiting }
 }
 
-fn named<'a>(
-    references: &'a [Reference],
-    resources: &'a [Collected],
-) -> impl Iterator<Item = &'a ResourceId> {
-    references.iter().flat_map(|reference| behind(reference, resources))
-}
-
+/// Returns the edges that follow from the rules, but do not belong to a rule's own resources.
 pub(super) fn implied_edges(
     context: &Context<'_>,
     resources: &[Collected],
     holds: &mut Holds,
 ) -> ImpliedEdges {
+    let rules_with_resources: BTreeSet<&Arc<str>> =
+        resources.iter().filter_map(|resource| resource.rule.as_ref()).collect();
+
     let mut edges = ImpliedEdges::default();
-    let filled: BTreeSet<_> = resources.iter().filter_map(|one| one.rule.as_ref()).collect();
     for rule in context.rules.full().map(|rule| &rule.declared) {
-        if !filled.contains(&rule.id) {
-            edges.ordering.extend(across(context, rule, resources));
+        if !rules_with_resources.contains(&rule.id) {
+            edges.ordering.extend(edges_across_empty_rule(context, rule, resources));
         }
-        if rule.notify.is_empty() {
-            continue;
-        }
-        for directory in purging(context, rule, resources, holds) {
-            let targets = named(&rule.notify, resources);
-            edges.notifying.extend(targets.map(|to| (directory.clone(), to.clone())));
+        if !rule.notify.is_empty() {
+            edges.notifying.extend(edges_from_purging_directories(context, rule, resources, holds));
         }
     }
     edges
 }
 
-/// The edges that bridge a rule without resources.
-fn across(
+/// Connects each resource before a rule without resources to each resource after it. For example,
+/// `after: pkg[a]` and `before: svc[a]` still install the package before the service starts.
+fn edges_across_empty_rule(
     context: &Context<'_>,
     rule: &FullRule,
     resources: &[Collected],
 ) -> Vec<(ResourceId, ResourceId)> {
-    let mut earlier: Vec<_> = named(&rule.after, resources).collect();
-    let mut later: Vec<_> = named(&rule.before, resources).collect();
-    later.extend(named(&rule.notify, resources));
+    // The rule names some of its neighbours itself.
+    let mut predecessors: Vec<_> = resolve_references(&rule.after, resources).collect();
+    let mut successors: Vec<_> = resolve_references(&rule.before, resources).collect();
+    successors.extend(resolve_references(&rule.notify, resources));
 
-    let own = Reference::Rule(rule.id.clone());
+    // Other rules become its neighbours by naming it.
+    let this_rule = Reference::Rule(rule.id.clone());
     for other in context.rules.full().map(|other| &other.declared) {
-        if other.before.contains(&own) || other.notify.contains(&own) {
-            earlier.extend(made_by(&other.id, resources));
+        if other.before.contains(&this_rule) || other.notify.contains(&this_rule) {
+            predecessors.extend(resources_of_rule(&other.id, resources));
         }
-        if other.after.contains(&own) {
-            later.extend(made_by(&other.id, resources));
+        if other.after.contains(&this_rule) {
+            successors.extend(resources_of_rule(&other.id, resources));
         }
     }
 
+    // Both sides may be collected, so the product can grow quadratically with the exports.
+    if predecessors.len().saturating_mul(successors.len()) > EDGES_MAX {
+        return Vec::new();
+    }
     let mut edges = Vec::new();
-    if earlier.len().saturating_mul(later.len()) <= EDGES_MAX {
-        for from in earlier {
-            edges.extend(later.iter().map(|&to| (from.clone(), to.clone())));
-        }
+    for from in predecessors {
+        edges.extend(successors.iter().map(|&to| (from.clone(), to.clone())));
     }
     edges
 }
 
-/// The directories with `purge` that contain a file of the rule, or have contained one.
-fn purging<'c>(
-    context: &'c Context<'_>,
+/// Connects each directory whose `purge` may delete a file of the rule to the resources that the
+/// rule notifies.
+fn edges_from_purging_directories(
+    context: &Context<'_>,
     rule: &Arc<FullRule>,
     resources: &[Collected],
     holds: &mut Holds,
-) -> Vec<&'c ResourceId> {
-    let purged = &context.occupied().purged;
-    let known = holds.purged_directories(rule);
-    if purged.keys().any(|directory| !known.contains(directory)) {
-        let all = resources.iter().chain(context.applied);
-        let own = all.filter(|one| one.rule.as_ref() == Some(&rule.id));
-        for subject in own.flat_map(|one| Subject::of(&one.id, &one.fields, &one.built)) {
-            let (Subject::Path(path) | Subject::Part(path, _)) = subject else { continue };
-            let nearest = path.ancestors().find(|above| purged.contains_key(*above));
-            known.extend(nearest.map(ToOwned::to_owned));
+) -> Vec<(ResourceId, ResourceId)> {
+    // When a directory deletes a file, the rule no longer has that file. So the rule remembers
+    // every directory that has ever contained one of its files.
+    let purging = &context.occupied().purged;
+    let remembered = holds.purged_directories(rule);
+    let may_find_more = purging.keys().any(|directory| !remembered.contains(directory));
+    if may_find_more {
+        remember_purging_directories(context, rule, resources, remembered);
+    }
+
+    let mut edges = Vec::new();
+    for directory in remembered.iter().filter_map(|path| purging.get(path)) {
+        let notified = resolve_references(&rule.notify, resources);
+        edges.extend(notified.map(|to| (directory.clone(), to.clone())));
+    }
+    edges
+}
+
+/// Adds the nearest directory with `purge` above each new or already applied file of the rule.
+fn remember_purging_directories(
+    context: &Context<'_>,
+    rule: &FullRule,
+    resources: &[Collected],
+    remembered: &mut BTreeSet<PathBuf>,
+) {
+    let purging = &context.occupied().purged;
+    for resource in resources.iter().chain(context.applied) {
+        if resource.rule.as_ref() != Some(&rule.id) {
+            continue;
+        }
+        for subject in Subject::of(&resource.id, &resource.fields, &resource.built) {
+            if let Subject::Path(path) | Subject::Part(path, _) = subject
+                && let Some(directory) = path.ancestors().find(|above| purging.contains_key(*above))
+            {
+                remembered.insert(directory.to_owned());
+            }
         }
     }
-    known.iter().filter_map(|directory| purged.get(directory)).collect()
+}
+
+/// The resources that `references` stand for. A reference to a rule stands for all its resources.
+fn resolve_references<'a>(
+    references: &'a [Reference],
+    resources: &'a [Collected],
+) -> impl Iterator<Item = &'a ResourceId> {
+    references.iter().flat_map(|reference| resolve_reference(reference, resources))
 }

@@ -132,7 +132,8 @@ fn of_earlier_runs(
         return Vec::new();
     }
     let applied: BTreeSet<&ResourceId> = context.applied.iter().map(|one| &one.id).collect();
-    let own = LazyCell::new(|| wanted::wanted(context.program, context.me, &context.site.policy));
+    let own =
+        LazyCell::new(|| wanted::wanted(context.program, context.me, &context.settings.policy));
     let mut going = Vec::new();
     pending.retain(|one| {
         let stays = !context.known.now;

@@ -17,7 +17,8 @@ impl Collector {
     /// The resources that the rules of `policy` make of single exports, each with its source.
     pub fn sources(&self, policy: &UndoPolicy) -> BTreeMap<ResourceId, CollectedFrom> {
         let mut all: BTreeMap<ResourceId, CollectedFrom> = BTreeMap::new();
-        let Some((me, site)) = self.place.as_ref().filter(|_| !policy.rules.is_empty()) else {
+        let Some((me, site)) = self.compiled_for.as_ref().filter(|_| !policy.rules.is_empty())
+        else {
             return all;
         };
         let mut digests = BTreeMap::new();

@@ -4,12 +4,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::outcome::ReasonCode;
 use super::*;
 use crate::exports::operator_settings::policy::PolicyRule;
-use crate::exports::{Address, Content, HostInfo};
+use crate::exports::{Address, Content, DEFAULT_CHANNEL, HostInfo, Policy};
+use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::spec::{HostSelector, Value};
 use quorate_kinds::builtin::file::result_path;
 use quorate_site::yaml;
+use quorate_template::CollectRule;
 
 mod conflicts;
 mod deselecting;
@@ -81,7 +84,7 @@ fn file(from: &str, name: &str, path: &str) -> Export {
     export(from, &format!("file[{name}]"), &[], &[("path", path)])
 }
 
-/// The input of a test: exports, rules and site settings.
+/// The input of a test: exports, rules and the operator's settings.
 struct Try {
     exports: Vec<Export>,
     program: Arc<Program>,
