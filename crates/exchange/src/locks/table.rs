@@ -318,7 +318,8 @@ impl Table {
             });
         };
         let mut then = vec![Op::Delete { key: held_key(host) }];
-        // An older agent would never remove the key.
+        // The pass forgives the failures in the standing. A holder without a standing, such as a
+        // host that is stopping its only service, has no failures to forgive.
         if self.standings.contains_key(host) {
             then.push(pass(&Names::new()));
         }
