@@ -33,7 +33,7 @@ type Fingerprints = BTreeMap<String, BTreeSet<String>>;
 
 /// For each export or whole topic of a host: true if a change withdraws it, and false if it brings
 /// it back. The keys are `HOST/CHANNEL/KIND/NAME` and `HOST/CHANNEL/KIND`, and the
-/// [confirmed drops](crate::exchange::collector::deselection::confirmed_drop) of these. A
+/// [confirmed drops](crate::exports::collector::deselection::confirmed_drop) of these. A
 /// [`departure`] is a key too.
 pub type Withdrawals = BTreeMap<String, bool>;
 

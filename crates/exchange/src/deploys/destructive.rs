@@ -4,8 +4,8 @@
 //! The comparison goes by the service, package, user or key that a resource manages. So a renamed
 //! resource does no harm, and a key cannot return unnoticed under another name.
 //!
-//! The site only tells what an undo may do. [`DestructiveChanges::correct`] replaces that guess with the answer
-//! of the host.
+//! The site only tells what an undo may do. [`DestructiveChanges::correct`] replaces that guess
+//! with the answer of the host.
 
 use std::collections::{BTreeMap, BTreeSet};
 

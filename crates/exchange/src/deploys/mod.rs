@@ -1,7 +1,8 @@
 //! A deploy is a copy of a directory, kept in the store. Hosts get their graph files from it.
 //!
 //! `quorate deploy` copies a local directory to the store. An agent without a local graph file
-//! applies the newest deploy that targets its host. These modules do no input or output.
+//! applies the newest deploy that targets its host. These modules have the formats and the
+//! decisions of a deploy. `quorate_fleet` previews it and rolls it out.
 
 pub mod accepted;
 mod choice;

@@ -109,8 +109,8 @@ pub enum HostState {
     /// h1 and h2 have finished, but h1 sees an export that h2 does not see yet. That export may
     /// still change a graph, so h2 is reported as busy. The text says what the host waits for.
     Busy(Option<String>),
-    /// The host cannot go on until a person acts, as the text says. Only [`quorate_fleet::rollout::verdict`] tells
-    /// this from [`HostState::Busy`].
+    /// The host cannot go on until a person acts, as the text says. Only the verdict of a rollout
+    /// in `quorate_fleet` tells this from [`HostState::Busy`].
     Blocked(String),
     /// The host runs its deploy, but some resources have failed. It may still be running others.
     Failed {

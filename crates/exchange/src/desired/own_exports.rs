@@ -18,7 +18,7 @@ use quorate_template::matching::ThisHost;
 pub struct OwnExport {
     /// The resource that declares the export.
     pub resource: ResourceId,
-    /// What the export waits for before it is published, as in [`crate::exports::publish::wanted::WantedExport::awaits`].
+    /// What the export waits for before it is published, as in [`wanted::WantedExport::awaits`].
     pub awaits: Option<ResourceId>,
     /// The export, whose fields may still be placeholders.
     pub export: Arc<Export>,

@@ -233,7 +233,8 @@ pub fn missing(
     missing.map(|(host, why)| Missing { host: host.to_string(), why: why.into() }).collect()
 }
 
-/// A host's answer to a request of `acks`. It has no error texts, because they could contain secrets.
+/// A host's answer to a request of `acks`. It has no error texts, because they could contain
+/// secrets.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Ack {

@@ -1,8 +1,11 @@
-//! The exchange of resources between hosts. A host publishes its exports ([`publish`]) as records
-//! in the store ([`records`]). The other hosts keep a list of the live exports ([`roster`]), and
-//! decide which of them to use ([`working_set`]). Their collect rules turn these exports into
-//! resources ([`collector`]). These modules do no input or output: callers read the store and the
-//! clock. An invalid record from one host never stops another host's agent.
+//! Exports are resources that one host offers to others. A host publishes its exports ([`publish`])
+//! as records in the store ([`records`]). The other hosts keep a list of the live exports
+//! ([`roster`]), and decide which of them to use ([`working_set`]). Their collect rules turn these
+//! exports into resources ([`collector`]), within the limits of the [`operator_settings`]. Before a
+//! host interrupts a service, it can withdraw that service's exports ([`drains`]).
+//!
+//! These modules do no input or output: callers read the store and the clock. An invalid record
+//! from one host never stops another host's agent.
 
 pub mod acks;
 pub mod collector;

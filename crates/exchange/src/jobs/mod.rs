@@ -1,7 +1,7 @@
 //! Jobs: commands, reboots, upgrades and removals that a host runs at most once.
 //!
-//! This file has their formats. `agent::jobs` runs a job on a host, and `fleet::roll` takes it from
-//! host to host.
+//! This file has their formats. `quorate_agent::jobs` runs a job on a host, and
+//! `quorate_fleet::roll` takes it from host to host.
 
 pub mod removal;
 pub mod starts;

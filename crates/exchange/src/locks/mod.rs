@@ -22,8 +22,8 @@
 //! Taking a lock is also a *roll call*: the other hosts of that lock write their standings again,
 //! and the holder counts only those that are newer than its own key.
 //!
-//! [`Table`] is the content of these keys, and the locker in `quorate_services` decides what one host
-//! writes.
+//! [`Table`] is the content of these keys, and the locker in `quorate_services` decides what one
+//! host writes.
 
 mod standing;
 mod table;

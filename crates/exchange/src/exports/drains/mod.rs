@@ -1,5 +1,6 @@
-//! The exports with `while`, and what their collectors answer to a drain. The gate that decides
-//! about them is in `quorate_services`.
+//! A drain withdraws the exports of a service, and waits until the collecting hosts have dropped
+//! them. These modules find the exports with `while`, and judge the answers of the collecting
+//! hosts. The gate in `quorate_services` decides when a host drains.
 
 pub mod backends;
 pub mod collectors;

@@ -53,7 +53,7 @@ impl OperatorSettings {
         current.flat_map(|record| &record.exports).map(|(path, has_left)| (path, *has_left))
     }
 
-    /// All that people have withdrawn: `by_deploys`, as far as [`OperatorSettings::withdrawals_since`] has not
+    /// All that people have withdrawn: `by_deploys`, as far as [`Self::withdrawals_since`] has not
     /// brought it back, what that has withdrawn itself, and the names of the removed hosts.
     pub fn withdrawn(&self, by_deploys: &BTreeSet<String>, deploy: u64) -> BTreeSet<String> {
         let mut all = by_deploys.clone();
@@ -74,7 +74,7 @@ impl OperatorSettings {
     }
 }
 
-/// An up-to-date copy of the store records that are needed to build a [`Site`].
+/// An up-to-date copy of the store records that hold the [`OperatorSettings`].
 #[derive(Debug, Default)]
 pub struct SettingsRecords {
     entries: BTreeMap<String, Entry>,
@@ -141,8 +141,7 @@ impl SettingsRecords {
         }
     }
 
-    /// Decodes the records into a [`Site`], which holds the export policy and the settings of each
-    /// host.
+    /// Decodes the records into the export policy and the settings of each host.
     pub fn grants(&self) -> OperatorSettings {
         let policy = self.entries.get(&policy::key());
         let host = |(key, entry): (&String, &Entry)| {

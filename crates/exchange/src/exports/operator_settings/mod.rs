@@ -1,4 +1,5 @@
-//! The cluster-wide settings that operators control: labels of hosts, and the export policy.
+//! The cluster-wide settings that operators control: the labels of hosts, the export policy, and
+//! the permissions in the store that follow from that policy.
 
 pub mod hosts;
 pub mod permissions;

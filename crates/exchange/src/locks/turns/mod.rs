@@ -1,5 +1,5 @@
-//! What both the hosts and the operator's commands know of turns. `quorate_services` decides about
-//! them.
+//! What the agent and the operator's commands share about rolling restarts: which services have a
+//! lock, and how a host reports on its turn. `quorate_services` decides when a host takes its turn.
 
 mod locks;
 mod report;
