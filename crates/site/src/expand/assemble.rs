@@ -5,11 +5,17 @@ use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
-use super::declaration::{Declaration, Relation};
-use super::ends::{Index, Pattern, Target, patterns, patterns_here, rule_id};
-use super::fill::{Item, Link, Made, RESOURCES_MAX, bare_noop, is_hidden};
+use super::declaration::Declaration;
+use super::ends::{Index, patterns, patterns_here};
+use super::expanded::{Item, Made};
 use super::form::hash;
-use super::walk::{Frame, Placed, Walk};
+use super::limits::{RESOURCES_MAX, RULES_MAX, too_many};
+use super::links::Link;
+use super::links::Relation;
+use super::links::{Pattern, Target, rule_id};
+use super::placed::{Frame, Placed, Walk, with_uses};
+use super::resource::{bare_noop, is_hidden};
+use super::rule_names::{is_same_rule, rule_name};
 use super::{Expansion, default_locks, readers};
 use crate::yaml::findings::Findings;
 use crate::yaml::program::checks::{self, Passed};
@@ -24,16 +30,9 @@ use quorate_kinds::builtin;
 use quorate_kinds::kind::restart_lock;
 use quorate_template::{FullRule, Work};
 
-/// How many collect rules a host can have. Each export is compared with each rule.
-pub(super) const RULES_MAX: usize = 1_000;
-
 /// How many members and uses of roles all links together can name. Links between roles that are
 /// empty or share their members take time, but give few edges.
 const NAMED_MAX: usize = 20 * RESOURCES_MAX;
-
-pub(super) fn too_many(span: Span, limit: usize, what: &str) -> Diagnostic {
-    Diagnostic::too_large(span, format!("a host can have at most {limit} {what}"))
-}
 
 /// An end of an edge on this host.
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -182,16 +181,6 @@ pub(super) fn of(walk: &Walk<'_>, passed: &mut Option<Passed>) -> Expansion {
     expansion
 }
 
-/// Adds the places at which the roles around a finding are used.
-pub(super) fn with_uses(walk: &Walk<'_>, mut frame: usize, mut found: Diagnostic) -> Diagnostic {
-    while let Some((outer, placed)) = walk.frames[frame].parent {
-        let label = format!("role {} is used here", walk.path(frame));
-        found.related.push((walk.placed[placed].declaration.span, label));
-        frame = outer;
-    }
-    found
-}
-
 /// The first key in which two declarations of a resource differ.
 fn difference<'s>(first: &'s ResourceSpec, second: &'s ResourceSpec) -> Option<&'s str> {
     let receives =
@@ -207,22 +196,6 @@ fn difference<'s>(first: &'s ResourceSpec, second: &'s ResourceSpec) -> Option<&
     ];
     let field = fields.find(|key| first.fields.get(key) != second.fields.get(key));
     field.or_else(|| others.into_iter().find(|(_, is_same)| !is_same).map(|(key, _)| key))
-}
-
-pub(super) fn is_named(rule: &FullRule) -> bool {
-    !rule.id.starts_with("collect[")
-}
-
-/// Whether two declarations give a host only one rule.
-pub(super) fn is_same_rule(first: &FullRule, second: &FullRule) -> bool {
-    let id = if is_named(second) || is_named(first) { &second.id } else { &first.id };
-    (first.id == *id && first.filter == second.filter)
-        && *first == FullRule { id: id.clone(), span: first.span, ..second.clone() }
-}
-
-/// A rule without a name is called after its position among the different rules of its host.
-pub(super) fn rule_name(rule: &FullRule, position: usize) -> Arc<str> {
-    if is_named(rule) { rule.id.clone() } else { format!("collect[{position}]").into() }
 }
 
 impl<'w> Assembler<'w> {

@@ -2,12 +2,13 @@
 //!
 //! A host that fails an assertion gets no program at all, so that nothing changes on it.
 
-use super::assemble::with_uses;
 use super::declaration::{Declaration, Open, What, own, structure};
 use super::evaluate::{Failure, Scope};
 use super::form::{Form, Shape};
-use super::read::{Reader, find};
-use super::walk::Walk;
+use super::placed::Walk;
+use super::placed::with_uses;
+use super::reader::{Reader, find};
+use crate::yaml::keys::ASSERTION_KEYS;
 use crate::yaml::tree::node::{Data, Entry, Node};
 use crate::yaml::{expect, habits};
 use quorate_base::diag::{Diagnostic, Span};
@@ -15,8 +16,6 @@ use quorate_base::ident::shown_up_to;
 use quorate_template::Work;
 
 pub(super) const ASSERT: &str = "assert";
-/// The keys of one assertion.
-pub(crate) const KEYS: [&str; 5] = ["that", "msg", "if", "hosts", "for_each"];
 
 /// How many characters of `msg` an error shows.
 const MESSAGE_MAX: usize = 500;
@@ -24,7 +23,7 @@ const MESSAGE_MAX: usize = 500;
 impl Reader<'_> {
     pub(super) fn assertion(&mut self, item: &Node) -> Option<Declaration> {
         let entries = expect::map(item, "an assertion", "with `that`", &mut self.sink)?;
-        self.check_keys(entries, " in an assertion", &KEYS, habits::for_declaration_key);
+        self.check_keys(entries, " in an assertion", &ASSERTION_KEYS, habits::for_declaration_key);
         let Some(that) = find(entries, "that") else {
             let found = Diagnostic::error(item.span, "an assertion needs `that`");
             self.sink.add(found.with_help("to fail whenever `if` holds, write `that: false`"));

@@ -5,9 +5,9 @@
 //! except for a number that tells equal entries apart: `svc.shop`, or `db.2/svc.postgresql`.
 
 use super::declaration::{Body, Declaration};
-use super::fill::Made;
+use super::expanded::Made;
 use super::form::Shape;
-use super::walk::{Placed, Walk};
+use super::placed::{Placed, Walk};
 use quorate_base::ident::ResourceId;
 
 pub(super) fn name(walk: &Walk<'_>, placed: &Placed<'_>, id: &ResourceId) -> String {

@@ -5,12 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 
 use super::declaration::{Body, Declaration};
-use super::ends::{Target, patterns};
+use super::ends::patterns;
 use super::evaluate::{Note, Outcome, Taint};
-use super::fill::{self, Item, Made};
+use super::expanded::{self, Item, Made};
 use super::form::Form;
+use super::links::Target;
+use super::placed::{Placed, Walk};
 use super::values::{Action, Applied, Override, one_line};
-use super::walk::{Placed, Walk};
 use super::{Host, Memo, Source};
 use crate::mcl::Input;
 use quorate_base::diag::{Diagnostic, Span};
@@ -263,7 +264,7 @@ impl Walk<'_> {
     fn absence(&self, target: &Target) -> Vec<String> {
         let id = match target {
             Target::Resource(id) | Target::Output(id) => Some(id.clone()),
-            Target::Rule(name) => Some(super::ends::rule_id(name)),
+            Target::Rule(name) => Some(super::links::rule_id(name)),
             Target::Role(..) | Target::Like(_) => None,
         };
         let is_meant = |declaration: &Declaration| match (target, &id) {
@@ -296,7 +297,7 @@ impl Walk<'_> {
         match (placed.map(|placed| &placed.expanded), &declaration.selector) {
             (Some(expanded), _) => match expanded.error() {
                 Some(error) => {
-                    format!("it has an error: {}", fill::one_line(error, &self.source.sources))
+                    format!("it has an error: {}", expanded::one_line(error, &self.source.sources))
                 }
                 None if declaration.script().is_some() => {
                     "the program does not declare it in a preview of this host".to_owned()

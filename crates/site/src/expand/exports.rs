@@ -7,8 +7,8 @@ use std::rc::Rc;
 
 use super::declaration::own;
 use super::form::{entry, has_templates, node, scalar};
-use super::read::{Reader, find};
-use super::{Source, fill};
+use super::reader::{Reader, find};
+use super::{Source, resource};
 use crate::mcl;
 use crate::yaml::findings::Findings;
 use crate::yaml::program::export;
@@ -79,7 +79,7 @@ impl Reader<'_> {
         }
 
         let mut sink = Findings::expanded();
-        let read = fill::read_resource(kind, &node(span, Data::Map(literal)), &mut sink);
+        let read = resource::read_resource(kind, &node(span, Data::Map(literal)), &mut sink);
         for warning in read.iter().flat_map(|(spec, _)| spec.unsent_inputs(kind)) {
             self.sink.add(warning);
         }
@@ -87,7 +87,7 @@ impl Reader<'_> {
             && has_all_fields
         {
             let folder = (self.files, self.frame.folder.as_str());
-            sink.found.extend(fill::build(kind, &mut spec, is_damaged, folder));
+            sink.found.extend(resource::build(kind, &mut spec, is_damaged, folder));
         }
         self.note_export_mistakes(sink);
     }

@@ -4,240 +4,38 @@
 //! A field whose single expression returns `none` stays unset. A secret or an output is never
 //! converted to a boolean, list or map.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::assemble::RULES_MAX;
-use super::declaration::{Declaration, Open, Relation, What};
-use super::ends::{Target, successors};
-use super::evaluate::{Failure, Names, Note, Scope, Taint};
-use super::form::{
-    Consumer, Field, Form, Purpose, Shape, Text, Usage, entry, hash, node, scalar, typed,
-};
-use super::item_list::ItemList;
-use super::masks::hides_something;
-use super::read::Role;
-use super::readers::FieldInput;
-use super::template_choice::TemplateChoice;
+use super::declaration::{Declaration, Open, What};
+use super::ends::successors;
+use super::evaluate::{Failure, Names, Scope, Taint};
+use super::expanded::{Expanded, FieldInput, Item, Made, one_line};
+use super::form::TemplateChoice;
+use super::form::{Consumer, Field, Form, Shape, Text, Usage, entry, hash, node, scalar, typed};
+use super::limits::{ITEM_BYTES, RULES_MAX};
+use super::links::Target;
+use super::links::{Link, Relation};
+use super::loop_items::{LoopItem, items_of};
+use super::resource::{bare_noop, build, read_resource, stand_in};
+use super::role::Role;
 use super::values::brief;
-use super::{Files, Source, SourceFlaw, missing_files, privacy};
+use super::{Source, privacy};
 use crate::yaml::findings::Findings;
 use crate::yaml::program::edges;
-use crate::yaml::program::resource::{self, ReadSoFar};
+use crate::yaml::program::resource::ReadSoFar;
 use crate::yaml::rules::rule;
 use crate::yaml::tree::node::{Data, Node};
-use crate::yaml::{habits, traps};
 use quorate_base::diag::{Diagnostic, Sources, Span, without_details};
 use quorate_base::ident::ResourceId;
-use quorate_base::spec::Fields;
-use quorate_engine::graph::{Built, EdgeSpec, ResourceSpec};
+use quorate_engine::graph::{EdgeSpec, ResourceSpec};
 use quorate_kinds::builtin;
 use quorate_kinds::builtin::value;
-use quorate_kinds::kind::{self, FieldType, Kind, private};
+use quorate_kinds::kind::{FieldType, Kind, private};
 use quorate_template::{Bindings, Dialect, FullRule, Template, Value, Wanted, Work, matching};
-
-/// How many resources a host can have. A loop can have as many items.
-pub(super) const RESOURCES_MAX: usize = 100_000;
-
-/// About how much memory a resource needs besides its texts, in bytes.
-pub(super) const ITEM_BYTES: usize = 512;
 
 /// How many findings of one declaration are kept. The items of a loop mostly share a mistake.
 const FINDINGS_MAX: usize = 5;
-
-/// The result of a declaration on one host.
-#[derive(Clone, Default)]
-pub(super) struct Expanded {
-    pub(super) items: ItemList,
-    pub(super) findings: Vec<Diagnostic>,
-    /// Whether `if` has left out an item.
-    pub(super) is_partial: bool,
-    /// The secrets that the fields contain.
-    pub(super) secrets: BTreeSet<String>,
-    /// The resources and rules with these secrets. `None` means all items.
-    pub(super) holders: Option<BTreeSet<ResourceId>>,
-    /// The fields that read a secret or an output.
-    pub(super) field_inputs: Vec<FieldInput>,
-    /// Identifies the branches that the templates took.
-    pub(super) trail: u64,
-    /// Set if the items are those of an earlier expansion. Says why there is no new result.
-    pub(super) kept: Option<String>,
-}
-
-/// The result of a declaration for one item.
-#[derive(Clone)]
-pub(super) struct Item {
-    pub(super) made: Made,
-    pub(super) links: Vec<Link>,
-    /// The value of `item`, without its secrets.
-    pub(super) item: Option<Value>,
-}
-
-#[derive(Clone)]
-pub(super) enum Made {
-    Resource(ResourceSpec),
-    Edge(EdgeSpec),
-    Rule(Arc<FullRule>),
-    /// The use of a role, with its name and the parameters that it gives.
-    /// A class of Puppet also brings its content.
-    Use(String, Box<Names>, Option<Arc<Expanded>>),
-    /// The links are the resources that a `notify` to the role reaches.
-    Refresh,
-    /// A resource that fails, in place of a result that has not even a name.
-    Failure(ResourceSpec),
-}
-
-/// An entry of `after`, `before` or `notify`.
-#[derive(Clone)]
-pub(super) struct Link {
-    pub(super) relation: Relation,
-    pub(super) target: Target,
-    pub(super) span: Span,
-}
-
-impl Expanded {
-    pub(super) fn of(items: Vec<Item>) -> Self {
-        Expanded { items: ItemList::new(items), ..Expanded::default() }
-    }
-
-    pub(super) fn error(&self) -> Option<&Diagnostic> {
-        self.findings.iter().find(|found| found.is_error())
-    }
-}
-
-impl Made {
-    /// The resource that is declared or gathered.
-    pub(super) fn resource_id(&self) -> Option<&ResourceId> {
-        match self {
-            Made::Resource(spec) => Some(&spec.id),
-            Made::Rule(rule) => rule.gather.as_ref().map(|gather| &gather.id),
-            _ => None,
-        }
-    }
-}
-
-impl Item {
-    pub(super) fn new(made: Made) -> Self {
-        Item { made, links: Vec::new(), item: None }
-    }
-}
-
-/// An error on one line, with its place and its help.
-pub(super) fn one_line(found: &Diagnostic, sources: &Sources) -> String {
-    let help = found.help.as_ref().map(|help| format!("; {help}")).unwrap_or_default();
-    format!("{}: {}{help}", sources.place(found.span), found.message)
-}
-
-/// The files of a site, and the directory at which relative paths start.
-pub(super) type Folder<'a> = (&'a dyn Files, &'a str);
-
-/// As in Ansible, an input that is not at its path may be below `files/`.
-pub(super) fn locate(path: &str, (files, folder): Folder<'_>) -> Result<String, String> {
-    match path.strip_prefix("./").or(path.strip_prefix('.').filter(|rest| rest.is_empty())) {
-        Some(_) if !folder.is_empty() => files.locate(folder),
-        _ => files
-            .locate(&format!("{folder}{path}"))
-            .or_else(|why| files.locate(&format!("{folder}files/{path}")).map_err(|_| why))
-            .map_err(|why| match missing_files::help_for_input(path, (files, folder)) {
-                Some(help) => format!("{why}; {help}"),
-                None => why,
-            }),
-    }
-}
-
-/// Reads a resource. Also says whether one of its fields has a mistake.
-pub(super) fn read_resource(
-    kind: &Kind,
-    item: &Node,
-    sink: &mut Findings,
-) -> Option<(ResourceSpec, bool)> {
-    let (mut specs, mut shelf) = (Vec::with_capacity(1), ReadSoFar::usual(kind));
-    resource::read(builtin::all(), kind, item, &mut specs, &mut shelf, sink);
-    let mut spec = specs.pop()?;
-    if let Some(state) = kind::str_field(&spec.fields, "state").and_then(|it| own_state(kind, it)) {
-        spec.fields.insert("state", quorate_base::spec::Value::Str(state.to_owned()));
-    }
-    Some((spec, !shelf.damaged.is_empty()))
-}
-
-/// quorate's word for a `state` in the words of Ansible.
-fn own_state(kind: &Kind, state: &str) -> Option<&'static str> {
-    ansible_states(kind).iter().find(|(word, _)| *word == state).map(|(_, own)| *own)
-}
-
-/// The values of `state` that a site takes from Ansible, each with quorate's word.
-pub(crate) fn ansible_states(kind: &Kind) -> &'static [(&'static str, &'static str)] {
-    kind.field("state").map_or(&[], |field| field.ansible_values)
-}
-
-/// Builds a resource, and resolves the paths of its input files. Returns the errors and warnings.
-pub(super) fn build(
-    kind: &Kind,
-    spec: &mut ResourceSpec,
-    is_damaged: bool,
-    folder: Folder<'_>,
-) -> impl Iterator<Item = Diagnostic> + use<> {
-    let mut found = spec.expanded_warnings(kind);
-    if !is_hidden(spec) && !spec.id.name().is_empty() {
-        // A field with a mistake must not also be reported as missing.
-        let mistakes = spec.build(&[kind]).into_iter().filter(|mistake| {
-            !is_damaged || mistake.field.is_some_and(|field| spec.fields.contains_key(field))
-        });
-        for mistake in mistakes {
-            let field = mistake.field.unwrap_or("name");
-            let value = kind::str_field(&spec.fields, field).unwrap_or(spec.id.name());
-            found.push(match habits::for_value(kind.name(), field, value) {
-                Some(help) => mistake.diagnostic.with_help(help),
-                None => mistake.diagnostic,
-            });
-        }
-    }
-    if !is_damaged && !found.iter().any(Diagnostic::is_error) {
-        found.extend(traps::of_resource(spec));
-        found.extend(spec.locate(&|path| locate(path, folder)));
-        found.extend(flaw_of_source(spec, folder.0));
-    }
-    spec.field_spans = Vec::new();
-    found.into_iter()
-}
-
-/// Finds a `source` that is not what it seems, such as an encrypted file.
-fn flaw_of_source(spec: &ResourceSpec, files: &dyn Files) -> Option<Diagnostic> {
-    let place = kind::str_field(&spec.fields, "source")?;
-    let flaw = files.flaw_of(place).filter(|_| !spec.fields.contains_key("symlink"))?;
-    let (span, message) =
-        (spec.place(Some("source")), |why| format!("{}: `source` {why}", spec.id));
-    Some(match flaw {
-        SourceFlaw::Encrypted(why) => Diagnostic::mistake(span, message(why))
-            .with_help("to copy it as it is, write `fragments: [PATH]` in place of `source`"),
-        SourceFlaw::Incomplete(why) => Diagnostic::warning(span, message(why)),
-    })
-}
-
-pub(super) fn is_hidden(spec: &ResourceSpec) -> bool {
-    spec.export.as_ref().is_some_and(|export| export.hidden)
-}
-
-/// The tree of a rule, if each of its templates is left to the rule.
-pub(super) fn literal_rule(form: &Form) -> Option<Node> {
-    let data = match &form.shape {
-        Shape::Scalar { text, plain } => return Some(scalar(form.span, text, *plain)),
-        Shape::Text(text) if text.is_late && text.directory.is_none() => {
-            return Some(scalar(form.span, text.source(), false));
-        }
-        Shape::Text(_) | Shape::Choice(_) | Shape::Value(_) | Shape::Dict { .. } => return None,
-        Shape::List(items) => {
-            let items = items.iter().map(|item| literal_rule(item).map(Rc::new));
-            Data::List(items.collect::<Option<_>>()?)
-        }
-        Shape::Map(fields) => {
-            let field = |it: &Field| Some(entry(&it.key, it.span, literal_rule(&it.form)?));
-            Data::Map(fields.iter().map(field).collect::<Option<_>>()?)
-        }
-    };
-    Some(node(form.span, data))
-}
 
 /// Turns the result of a template into a tree. A short text can serve as a number or a switch, so
 /// that a label can fill such a field.
@@ -342,107 +140,11 @@ pub(super) fn expand(
     all
 }
 
-/// One item of `for_each`.
-pub(super) struct LoopItem {
-    value: Value,
-    /// Set if a part of the value is secret.
-    note: Option<Note>,
-}
-
-impl LoopItem {
-    pub(super) fn scope<'a>(&'a self, outer: Scope<'a>) -> Scope<'a> {
-        Scope { item: Some(&self.value), item_note: self.note.as_ref(), ..outer }
-    }
-
-    /// The value without its secrets.
-    fn shown(&self) -> &Value {
-        match &self.note {
-            Some(Note::Tainted(taint)) => taint.masked.as_deref().unwrap_or(&Value::Hidden),
-            _ => &self.value,
-        }
-    }
-
-    fn into_shown(self) -> Value {
-        if self.note.is_some() { self.shown().clone() } else { self.value }
-    }
-}
-
-pub(super) fn items_of(
-    list: &Form,
-    scope: Scope<'_>,
-    work: &mut Work,
-) -> Result<Vec<LoopItem>, Diagnostic> {
-    let (value, mut taint) = scope.value(list, work)?;
-    if taint.is_empty() {
-        let values = values_of(value, list.span)?.into_iter();
-        return Ok(values.map(|value| LoopItem { value, note: None }).collect());
-    }
-    let Some(mask) = taint.masked.take() else {
-        return Err(Purpose::new("for_each", Usage::Items).cannot_read(list.span, &taint.names()));
-    };
-    let masks = values_of(Some(Arc::unwrap_or_clone(mask)), list.span)?;
-    let mut items = Vec::with_capacity(masks.len());
-    for (value, mask) in values_of(value, list.span)?.into_iter().zip(masks) {
-        let note = hides_something(&mask).then(|| {
-            let masked = (mask != Value::Hidden).then(|| Arc::new(mask));
-            Note::Tainted(Taint { masked, ..taint.clone() })
-        });
-        items.push(LoopItem { value, note });
-    }
-    Ok(items)
-}
-
-/// The items of a list, or the entries of a map.
-fn values_of(all: Option<Value>, span: Span) -> Result<Vec<Value>, Diagnostic> {
-    let pair = |(key, value)| {
-        Value::Map([("key".into(), key), ("value".into(), value)].into_iter().collect())
-    };
-    let message = match all {
-        Some(Value::List(items)) if items.len() <= RESOURCES_MAX => return Ok(items),
-        Some(Value::Map(map)) if map.iter().len() <= RESOURCES_MAX => {
-            return Ok(map.into_iter().map(pair).collect());
-        }
-        Some(Value::List(_) | Value::Map(_)) => {
-            format!("`for_each` can have at most {RESOURCES_MAX} items")
-        }
-        _ => {
-            let found =
-                Diagnostic::error(span, "`for_each` gives a single value, not a list or a map");
-            return Err(found.with_help("write the value as a list, as in `[A, B]`"));
-        }
-    };
-    Err(Diagnostic::error(span, message))
-}
-
 /// The resource that fails in place of a declaration.
 fn failure(declaration: &Declaration, found: &Diagnostic, sources: &Sources) -> Made {
     let mut spec = bare_noop(sources.place(declaration.span), declaration.span);
     stand_in(&mut spec, Some(&one_line(found, sources)), false);
     Made::Failure(spec)
-}
-
-pub(super) fn bare_noop(name: String, span: Span) -> ResourceSpec {
-    ResourceSpec {
-        id: ResourceId::new("noop", name),
-        fields: Fields::new(),
-        meta: Arc::default(),
-        receives: BTreeMap::new(),
-        export: None,
-        hosts: None,
-        span,
-        field_spans: Vec::new(),
-        built: Built::default(),
-    }
-}
-
-/// Keeps a resource from running with its present fields. A preview has no reason to show.
-pub(super) fn stand_in(spec: &mut ResourceSpec, why: Option<&str>, waits: bool) {
-    let like = spec.built.of(&spec.fields).cloned();
-    if let Some(why) = why {
-        spec.fields.insert(kind::WAITS, quorate_base::spec::Value::Str(why.to_owned()));
-        spec.receives.clear();
-    }
-    spec.built = Built::new(&spec.fields, kind::stand_in(why.unwrap_or_default(), waits, like));
 }
 
 /// A field that reads a secret or an output.

@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 
-use super::fill::is_hidden;
+use super::resource::is_hidden;
 use crate::yaml::findings::Findings;
 use quorate_base::diag::{Diagnostic, Span};
 use quorate_base::ident::ResourceId;

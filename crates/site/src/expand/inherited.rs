@@ -6,7 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::form::{Frame, has_templates};
-use super::read::{Reader, find, role_files};
+use super::reader::{Reader, find};
+use super::role::role_files;
 use super::values::{Definition, Override, Variable, Variables};
 use super::variables::NamedValue;
 use crate::yaml::tree::node::{Data, Entry};

@@ -4,7 +4,7 @@
 use std::iter::zip;
 use std::sync::Arc;
 
-use super::fill::Item;
+use super::expanded::Item;
 
 #[derive(Clone, Default)]
 pub(super) struct ItemList {

@@ -39,24 +39,37 @@ mod default_locks;
 mod differences;
 mod ends;
 mod evaluate;
+mod expanded;
 mod explain;
 mod exports;
 mod exposure;
+mod files;
 mod fill;
 mod form;
 mod gathered_files;
 mod hosts;
 mod inherited;
 mod item_list;
+mod limits;
+mod links;
 mod lint;
+mod loop_items;
 mod masks;
 pub mod mcl;
 mod missing_files;
 mod patch;
+mod placed;
 mod privacy;
 mod read;
+mod read_declaration;
+mod read_form;
+mod read_hosts;
+mod reader;
 mod readers;
+mod resource;
 mod reuse;
+mod role;
+mod rule_names;
 mod samples;
 mod secret_map;
 mod slips;
@@ -64,6 +77,7 @@ mod survey;
 mod template_choice;
 mod trial_hosts;
 mod undo_keys;
+mod undo_policy;
 mod values;
 mod variables;
 mod walk;
@@ -72,17 +86,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::{Arc, LazyLock};
 
-pub use self::declaration::USE_KEYS;
 pub use self::evaluate::without_stamps;
 pub use self::explain::{ResourceStory, Step, Story, VariableStory};
-pub(crate) use self::fill::ansible_states;
-pub use self::read::{ROLE_KEYS, SITE_KEYS, role_of_path};
+pub use self::files::{Files, SourceFlaw};
+pub use self::read_declaration::USE_KEYS;
 pub use self::reuse::CompiledRoles;
+use self::role::Role;
+pub use self::role::role_of_path;
 pub use self::samples::{ExportOutline, SampleHosts};
 pub use self::secret_map::{outline_of_secret, values_of_secret};
 pub use self::survey::SurveyFinding;
+use self::undo_policy::SiteUndo;
 pub use self::variables::OVERRIDE_KEYS;
 pub use self::walk::Memo;
+pub use crate::yaml::keys::{ROLE_KEYS, SITE_KEYS};
 use quorate_base::diag::{Diagnostic, Sources, Span};
 use quorate_base::facts::Facts;
 use quorate_base::ident::ResourceId;
@@ -104,64 +121,6 @@ pub fn is_site(text: &str) -> bool {
     key.is_some_and(|(key, _)| key.trim().trim_matches(['"', '\'']) == "language")
 }
 
-/// The directory of a site. All paths are normalised, and relative to that directory.
-pub trait Files: Send + Sync {
-    /// The content of a file.
-    ///
-    /// # Errors
-    /// Says why the file cannot be read.
-    fn read(&self, path: &str) -> Result<Vec<u8>, String>;
-
-    /// The names of the directories in `roles/`.
-    fn roles(&self) -> Vec<String>;
-
-    /// The absolute path under which a resource finds an input file, such as its `source`.
-    ///
-    /// # Errors
-    /// Says why the file is not available.
-    fn locate(&self, path: &str) -> Result<String, String>;
-
-    /// The sorted names in a directory, which is empty or ends in a slash.
-    fn names_in(&self, _directory: &str) -> Vec<String> {
-        Vec::new()
-    }
-
-    /// Why a host cannot use the file at a place from [`Files::locate`] as it is.
-    fn flaw_of(&self, _place: &str) -> Option<SourceFlaw> {
-        None
-    }
-
-    /// The keys of a secret that holds a map, if a deploy has stored them.
-    fn outline_of(&self, _secret: &Secret) -> Option<serde_json::Value> {
-        None
-    }
-
-    /// Whether [`Files::read`] and [`Files::locate`] are known to give all their answers again.
-    fn are_unchanged(&self) -> bool {
-        false
-    }
-
-    /// The places of the directories that [`Files::locate`] has found, if their content can change
-    /// while the site stays the same.
-    fn editable_directories(&self) -> Vec<String> {
-        Vec::new()
-    }
-
-    /// The name of a file in messages.
-    fn shown(&self, path: &str) -> String {
-        path.to_owned()
-    }
-}
-
-/// Why a file is not what it seems. Each text continues a sentence about the file.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum SourceFlaw {
-    /// It is a vault of Ansible.
-    Encrypted(String),
-    /// It only stands for its content. `--allow-incomplete` accepts that.
-    Incomplete(String),
-}
-
 /// A compiled site without mistakes in its syntax and its names.
 pub struct Source {
     name: String,
@@ -179,10 +138,10 @@ pub struct Source {
     host_terms: hosts::HostTerms,
     /// The facts that a template or a program can read.
     read_facts: BTreeSet<&'static str>,
-    undo: undo_keys::SiteUndo,
+    undo: SiteUndo,
     puppet: classes::SitePuppet,
     /// The first entry is the site itself.
-    roles: Arc<[Arc<read::Role>]>,
+    roles: Arc<[Arc<Role>]>,
     /// Only edges need the index, so it is built on demand.
     ends: LazyLock<ends::Index, Box<dyn FnOnce() -> ends::Index + Send>>,
 }

@@ -5,8 +5,9 @@ use std::collections::HashMap;
 use std::iter::zip;
 use std::sync::Arc;
 
-use super::fill::{Expanded, Made, is_hidden};
-use super::walk::Walk;
+use super::expanded::{Expanded, Made};
+use super::placed::Walk;
+use super::resource::is_hidden;
 use super::{Expansion, OUTPUT};
 use crate::yaml::program::checks::Passed;
 use quorate_base::ident::ResourceId;

@@ -7,104 +7,33 @@ use std::sync::{Arc, LazyLock};
 use super::assertions::ASSERT;
 use super::declaration::Declaration;
 use super::ends::Index;
+use super::files::Files;
 use super::form::{Frame, node};
 use super::hosts::Groups;
-use super::reuse::Reuse;
-use super::undo_keys::{self, GONE, SiteUndo};
+use super::reader::{Reader, find};
+use super::role::{Role, role_files};
+use super::undo_keys::{self, GONE};
+use super::undo_policy::SiteUndo;
 use super::values::{Override, Variables};
-use super::{Files, OUTPUT, Reading, Roles, Source, missing_files};
+use super::{OUTPUT, Reading, Roles, Source, missing_files};
 use crate::yaml::findings::Findings;
+use crate::yaml::keys::{ROLE_KEYS, SITE_KEYS};
 use crate::yaml::program::graph_name;
 use crate::yaml::tree::node::{Data, Entry, Node};
 use crate::yaml::{self, TEXT_BYTES_MAX, expect, habits, scalar};
 use quorate_base::diag::{self, Diagnostic, Sources, Span};
 use quorate_base::facts::NEWEST_LANGUAGE;
-use quorate_base::spec::UndoWhen;
 use quorate_machine::path::clean;
 use quorate_template::{Dialect, Includes, Value, known};
 
-/// The keys of the graph file of a site, besides `puppet`, `assert` and those for undoing.
-pub const SITE_KEYS: [&str; 10] = [
-    "language",
-    "graph",
-    "comment",
-    "vars",
-    "overrides",
-    "groups",
-    "roles",
-    "resources",
-    "edges",
-    "collect",
-];
-/// The keys of a role, besides `gone` and `assert`.
-pub const ROLE_KEYS: [&str; 7] =
-    ["comment", "params", "resources", "edges", "collect", "roles", "refresh"];
-
-/// The names that the file of a role can have. The first one wins.
-const ROLE_FILES: [&str; 2] = ["role.yaml", "role.mcl"];
 /// How deeply roles can use other roles.
 const DEPTH_MAX: usize = 8;
-
-/// A role, or the site itself.
-#[derive(Default)]
-pub(super) struct Role {
-    /// Empty for the site.
-    pub(super) name: String,
-    pub(super) folder: String,
-    pub(super) params: Variables,
-    pub(super) outputs: BTreeSet<String>,
-    /// The outputs come first, because the other declarations read them.
-    pub(super) declarations: Vec<Declaration>,
-    pub(super) can_refresh: bool,
-    /// Set if the role is a class of Puppet.
-    pub(super) class: Option<String>,
-    pub(super) gone: Option<UndoWhen>,
-    /// Whether its file has at most comments.
-    pub(super) is_empty: bool,
-    /// The length of the longest chain of roles that starts here.
-    depth: usize,
-}
 
 /// Whether a file has at most comments.
 fn is_blank(text: &str) -> bool {
     let lines = text.trim_start_matches('\u{feff}').lines();
     let mut lines = lines.map(|line| line.trim_start_matches("---").trim());
     lines.all(|line| line.is_empty() || line.starts_with('#'))
-}
-
-/// Compiles the files of one site.
-pub(super) struct Reader<'a> {
-    pub(super) files: &'a dyn Files,
-    pub(super) dialect: Dialect,
-    pub(super) sources: Sources,
-    pub(super) sink: Findings,
-    /// See [`Source::export_mistakes`].
-    pub(super) export_mistakes: Findings,
-    pub(super) frame: Frame,
-    /// The place of the template that is being compiled.
-    pub(super) template: Span,
-    pub(super) variables: BTreeSet<String>,
-    pub(super) read_variables: BTreeSet<String>,
-    /// The variables that a template reads by a key, as in `vault.password`.
-    pub(super) read_by_key: BTreeSet<String>,
-    pub(super) read_facts: BTreeSet<&'static str>,
-    pub(super) groups: Groups,
-    /// Whether to search the files that `source` names for templates. Only a check takes that time.
-    pub(super) reads_sources: bool,
-    pub(super) host_terms: super::hosts::HostTerms,
-    pub(super) undo: SiteUndo,
-    pub(super) puppet: super::classes::SitePuppet,
-    pub(super) roles: Vec<Arc<Role>>,
-    /// The index of each role in `roles`. `None` if its file is unusable.
-    pub(super) known_roles: BTreeMap<String, Option<usize>>,
-    /// The directories in `roles/`. They are listed when the first role is used.
-    pub(super) role_folders: Option<BTreeSet<String>>,
-    /// The roles whose files are being read.
-    pub(super) open_roles: Vec<String>,
-    /// The span of the whole text of each file that was read.
-    pub(super) texts: BTreeMap<String, Span>,
-    pub(super) paths: BTreeSet<String>,
-    pub(super) reuse: Option<Reuse<'a>>,
 }
 
 impl Source {
@@ -197,11 +126,6 @@ impl<'a> Reader<'a> {
         diag::sort(&mut sink.found);
         Reading { source: source.filter(|_| sink.errors == 0), findings: sink.found, sources }
     }
-}
-
-pub(super) fn find<'e>(entries: &'e [Entry], key: &str) -> Option<&'e Rc<Node>> {
-    let found = entries.iter().find(|entry| &*entry.key.text == key);
-    found.map(|entry| &entry.value).filter(|value| !value.is_null())
 }
 
 /// The error for a template without quotes, if `inner` starts at its second brace.
@@ -610,14 +534,4 @@ impl Includes for Reader<'_> {
         let file = self.load(path, self.template)?;
         Some((self.sources.locate(file).1.to_owned(), file))
     }
-}
-
-pub(super) fn role_files(name: &str) -> [String; 2] {
-    ROLE_FILES.map(|file| format!("roles/{name}/{file}"))
-}
-
-/// The role whose first file has this path.
-pub fn role_of_path(path: &str) -> Option<&str> {
-    let (role, file) = path.strip_prefix("roles/")?.rsplit_once('/')?;
-    ROLE_FILES.contains(&file).then_some(role)
 }

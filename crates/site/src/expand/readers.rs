@@ -5,13 +5,14 @@
 //! `quorate check` and the host find the same.
 
 use std::cell::OnceCell;
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 
 use super::OUTPUT;
-use super::fill::is_hidden;
+use super::expanded::FieldInput;
 use super::form::Consumer;
+use super::placed::Walk;
 use super::privacy::is_published;
-use super::walk::Walk;
+use super::resource::is_hidden;
 use crate::yaml::findings::Findings;
 use quorate_base::diag::{Diagnostic, Span};
 use quorate_base::ident::ResourceId;
@@ -21,18 +22,6 @@ use quorate_kinds::builtin::value;
 use quorate_kinds::kind::{self, private};
 
 const FILE: &str = "file";
-
-/// A field whose template reads a secret or an output.
-#[derive(Clone)]
-pub(super) struct FieldInput {
-    /// The resource that is declared or gathered.
-    pub(super) owner: ResourceId,
-    pub(super) field: &'static str,
-    pub(super) consumer: Consumer,
-    pub(super) span: Span,
-    pub(super) has_secret: bool,
-    pub(super) outputs: BTreeSet<ResourceId>,
-}
 
 /// Where the value of a field comes from.
 struct Origin<'p> {

@@ -9,9 +9,11 @@ use std::mem::{replace, take};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::declaration::{Declaration, What};
+use super::files::{Files, SourceFlaw};
 use super::hosts::HostTerms;
-use super::read::{Reader, Role};
-use super::{Files, Reading, Roles, Secret, Source};
+use super::reader::Reader;
+use super::role::Role;
+use super::{Reading, Roles, Secret, Source};
 use crate::yaml::findings::FOUND_MAX;
 use quorate_base::diag::Span;
 use quorate_template::Dialect;
@@ -59,7 +61,7 @@ enum FileAnswer {
     Content(String, Result<Vec<u8>, String>),
     Place(String, Result<String, String>),
     Names(String, Vec<String>),
-    Flaw(String, Option<super::SourceFlaw>),
+    Flaw(String, Option<SourceFlaw>),
     Roles(Vec<String>),
 }
 
@@ -117,7 +119,7 @@ impl Files for NotedFiles {
         names
     }
 
-    fn flaw_of(&self, place: &str) -> Option<super::SourceFlaw> {
+    fn flaw_of(&self, place: &str) -> Option<SourceFlaw> {
         let flaw = self.files.flaw_of(place);
         self.note(FileAnswer::Flaw(place.to_owned(), flaw.clone()));
         flaw

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::Source;
 use super::declaration::{Body, Declaration, Open, What, field_of};
-use super::fill::Made;
+use super::expanded::Made;
 use super::form::Shape;
 use crate::yaml::program::resource::MARK;
 use quorate_base::diag::Span;

@@ -6,8 +6,7 @@
 
 use serde_json::Value as Json;
 
-use super::read::Reader;
-use super::values::{Action, Override, Variables};
+use super::values::Action;
 use super::{Secret, Source};
 use crate::yaml::parse_tree;
 use crate::yaml::tree::node::{Data, Node};
@@ -84,21 +83,6 @@ pub(super) fn with_placeholders(outline: &Json, placeholder: &str) -> Value {
             Value::Map(map.iter().map(|(key, value)| (key.as_str().into(), inner(value))).collect())
         }
         _ => Value::Str(placeholder.to_owned()),
-    }
-}
-
-impl Reader<'_> {
-    /// Marks the secrets whose variable is declared as a map, or which a template reads by a key.
-    /// Call this after all templates are compiled.
-    pub(super) fn mark_secret_maps(&mut self, variables: &Variables, overrides: &mut [Override]) {
-        for change in overrides.iter_mut().flat_map(|from| &mut from.changes) {
-            let Action::Secret(secret, content) = &mut change.action else { continue };
-            if variables.get(&change.name).is_some_and(|variable| variable.is_map())
-                || self.read_by_key.contains(&change.name)
-            {
-                *content = SecretContent::Map(self.files.outline_of(secret));
-            }
-        }
     }
 }
 

@@ -1,7 +1,7 @@
 //! Finds valid texts of a site that mean something else than they seem to.
 
 use super::declaration::Open;
-use super::read::{Reader, find};
+use super::reader::{Reader, find};
 use crate::yaml::traps;
 use crate::yaml::tree::node::{Data, Entry, Node};
 use quorate_base::diag::{Diagnostic, Span};

@@ -5,52 +5,14 @@
 
 use std::collections::BTreeMap;
 
-use super::form::{Form, Purpose, Shape, Usage};
-use super::read::Reader;
+use super::form::{Candidate, Form, NO_FILE, Purpose, Shape, TemplateChoice, Usage};
+use super::reader::Reader;
 use crate::yaml::tree::node::Node;
-use quorate_base::diag::{Diagnostic, nearest};
-use quorate_machine::path::clean;
+use quorate_base::diag::Diagnostic;
 use quorate_template::Origin;
 
 /// How many directories deep the search for the files goes. A link may form a cycle.
 const DEPTH_MAX: usize = 8;
-const NO_FILE: &str = "put the file into templates/ beside this file; a text belongs in `content`";
-
-pub(super) struct TemplateChoice {
-    pub(super) name: Form,
-    /// By their paths, which start at the directory of the site or the role.
-    files: BTreeMap<String, Candidate>,
-}
-
-pub(super) struct Candidate {
-    /// `None` if the file cannot be read or compiled.
-    pub(super) content: Option<Form>,
-    pub(super) findings: Vec<Diagnostic>,
-}
-
-impl TemplateChoice {
-    pub(super) fn forms(&self) -> impl Iterator<Item = &Form> {
-        let contents = self.files.values().filter_map(|file| file.content.as_ref());
-        [&self.name].into_iter().chain(contents)
-    }
-
-    /// The file with this name. As in Ansible, it may be below `templates/`.
-    pub(super) fn file(&self, name: &str) -> Result<&Candidate, Diagnostic> {
-        let path = clean(name);
-        let below = format!("templates/{path}");
-        if let Some(file) = self.files.get(&path).or_else(|| self.files.get(&below)) {
-            return Ok(file);
-        }
-
-        let known = self.files.keys().map(|path| path.trim_start_matches("templates/"));
-        let help = match nearest(path.trim_start_matches("templates/"), known) {
-            Some(near) => format!("did you mean `{near}`?"),
-            None => NO_FILE.to_owned(),
-        };
-        let message = format!("there is no template `{}`", path.escape_debug());
-        Err(Diagnostic::error(self.name.span, message).with_help(help))
-    }
-}
 
 /// The fixed text at the start and at the end of a name.
 fn fixed_ends(name: &str) -> (&str, &str) {

@@ -16,6 +16,7 @@ use std::path::Path;
 
 use serde_json::json;
 
+use super::files::Files;
 use super::*;
 use quorate_base::ident::HostName;
 use quorate_base::spec::Value;

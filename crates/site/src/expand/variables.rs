@@ -11,7 +11,8 @@ use super::differences::Difference;
 use super::form::{Purpose, Usage};
 use super::inherited::RoleDefaults;
 use super::lint::Name;
-use super::read::{Reader, Role, find};
+use super::reader::{Reader, find};
+use super::role::Role;
 use super::secret_map::SecretContent;
 use super::values::{self, Action, Change, Definition, Override, Variable, Variables};
 use super::{Secret, Source};
@@ -352,4 +353,19 @@ impl Source {
 fn as_warning(mistake: &Diagnostic, name: &str) -> Diagnostic {
     let message = format!("a host that reads this value of {name} fails: {}", mistake.message);
     Diagnostic { severity: Severity::Warning, message, ..mistake.clone() }
+}
+
+impl Reader<'_> {
+    /// Marks the secrets whose variable is declared as a map, or which a template reads by a key.
+    /// Call this after all templates are compiled.
+    pub(super) fn mark_secret_maps(&mut self, variables: &Variables, overrides: &mut [Override]) {
+        for change in overrides.iter_mut().flat_map(|from| &mut from.changes) {
+            let Action::Secret(secret, content) = &mut change.action else { continue };
+            if variables.get(&change.name).is_some_and(|variable| variable.is_map())
+                || self.read_by_key.contains(&change.name)
+            {
+                *content = SecretContent::Map(self.files.outline_of(secret));
+            }
+        }
+    }
 }

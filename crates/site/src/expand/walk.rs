@@ -5,14 +5,18 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use super::declaration::{Body, Declaration, Open, What};
-use super::ends::rule_id;
 use super::evaluate::{Input, Names, Scope, Taint};
-use super::fill::{self, Context, Expanded, ITEM_BYTES, Item, Made, RESOURCES_MAX};
+use super::expanded::{self, Expanded, Item, Made};
+use super::fill::{self, Context};
 use super::form::hash;
+use super::limits::{self, ITEM_BYTES, RESOURCES_MAX};
+use super::links::rule_id;
 use super::patch::Assembled;
-use super::read::Role;
-use super::values::{HostValues, with_defaults};
-use super::{Expansion, Host, OUTPUT, Secret, Source, assemble, undo_keys};
+use super::placed::{Frame, Placed, Walk};
+use super::role::Role;
+use super::undo_policy;
+use super::values::with_defaults;
+use super::{Expansion, Host, OUTPUT, Secret, Source, assemble};
 use crate::yaml::program::checks::Passed;
 use quorate_base::diag::{self, Diagnostic, Span};
 use quorate_base::ident::ResourceId;
@@ -76,7 +80,7 @@ impl Memo {
         let last = self.last.take().filter(|_| host.private.is_some());
         let patched = last.and_then(|last| last.patch(walk, self.passed.as_mut()?));
         let assembled = patched.unwrap_or_else(|| {
-            self.undo = Arc::new(undo_keys::policy(walk));
+            self.undo = Arc::new(undo_policy::policy(walk));
             self.package_order = Arc::new(walk.package_order());
             Assembled::new(walk, assemble::of(walk, &mut self.passed))
         });
@@ -108,38 +112,6 @@ impl Entry {
         };
         self.result.findings.is_empty() && self.result.items.iter().all(needs_no_file)
     }
-}
-
-/// The site, or one use of a role.
-pub(super) struct Frame {
-    pub(super) role: usize,
-    /// The name of the use.
-    pub(super) name: String,
-    /// The frame that contains the use, and the index of its declaration in [`Walk::placed`].
-    pub(super) parent: Option<(usize, usize)>,
-    pub(super) params: Names,
-    pub(super) outputs: Names,
-}
-
-/// A declaration that applies to the host, with its result.
-pub(super) struct Placed<'s> {
-    pub(super) declaration: &'s Declaration,
-    pub(super) frame: usize,
-    pub(super) expanded: Arc<Expanded>,
-    /// For the use of a role, the frame of each item.
-    pub(super) frames: Vec<Option<usize>>,
-}
-
-/// All declarations of a host.
-pub(super) struct Walk<'s> {
-    pub(super) source: &'s Source,
-    pub(super) values: HostValues<'s>,
-    pub(super) frames: Vec<Frame>,
-    pub(super) placed: Vec<Placed<'s>>,
-    /// The declarations that `hosts` has left out, each with its frame.
-    pub(super) skipped: Vec<(&'s Declaration, usize)>,
-    work: Work,
-    pub(super) items: usize,
 }
 
 impl Walk<'_> {
@@ -406,7 +378,7 @@ impl Walk<'_> {
         self.work.keep(ITEM_BYTES / 8);
         // Edges, uses of roles and equal declarations count too, so leave room for them.
         let found = if self.items > 3 * RESOURCES_MAX {
-            assemble::too_many(span, RESOURCES_MAX, "resources")
+            limits::too_many(span, RESOURCES_MAX, "resources")
         } else if self.work.is_spent() {
             Diagnostic::too_large(span, "the site needs too much time or memory")
         } else {
@@ -441,7 +413,7 @@ impl Walk<'_> {
         let good = entry.take().and_then(|entry| entry.good);
         let (result, good) = match (new.error(), good) {
             (Some(error), Some(good)) => {
-                let kept = Some(fill::one_line(error, scope.sources));
+                let kept = Some(expanded::one_line(error, scope.sources));
                 let (items, is_partial) = (good.items.clone(), good.is_partial);
                 (Arc::new(Expanded { items, is_partial, kept, ..new }), Some(good))
             }

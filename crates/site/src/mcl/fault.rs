@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use super::value::{Origins, Value};
+use super::value::{Data, Origins, Value};
 use quorate_base::diag::{Diagnostic, Span};
 
 pub(super) const TOO_MUCH: &str = "the program needs too much time or memory";
@@ -71,5 +71,13 @@ impl Fault {
 
     pub(crate) fn diagnostic(&self, span: Span) -> Diagnostic {
         Diagnostic { span, ..(*self.found).clone() }
+    }
+}
+
+/// Rejects a divisor of zero.
+pub(in crate::mcl) fn nonzero(divisor: &Value) -> Outcome<()> {
+    match divisor.data {
+        Data::Int(0) | Data::Float(0.0) => Err(Fault::missing("the divisor is zero")),
+        _ => Ok(()),
     }
 }

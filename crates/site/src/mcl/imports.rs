@@ -6,10 +6,9 @@
 use std::collections::BTreeMap;
 
 use super::syntax::{BlockId, Body, File, Import, Statement, Tree};
-use super::{LEVELS_MAX, functions, parse};
+use super::{LEVELS_MAX, functions, inside, parse};
 use crate::yaml::findings::Findings;
 use quorate_base::diag::{Diagnostic, Span, suggest};
-use quorate_machine::path::clean;
 
 /// The file that describes a module.
 pub const METADATA: &str = "metadata.yaml";
@@ -35,17 +34,6 @@ pub(crate) struct Metadata {
 impl Metadata {
     pub(crate) fn usual(module: &str) -> Self {
         Metadata { main: format!("{module}main.mcl"), modules: format!("{module}{MODULES}") }
-    }
-}
-
-/// Follows a relative path from `folder`, and keeps its last slash. `None` if it leaves the site.
-pub(crate) fn inside(folder: &str, path: &str) -> Option<String> {
-    let whole = clean(&format!("{folder}{path}"));
-    match whole.split('/').next() {
-        _ if path.starts_with('/') => None,
-        Some("..") => None,
-        Some(".") => Some(String::new()),
-        _ => Some(whole + if path.ends_with('/') { "/" } else { "" }),
     }
 }
 

@@ -1,8 +1,7 @@
 //! Hints for words that are wrong in quorate, but right in Ansible, Puppet or Salt, or at another
 //! place of a site. A row of a table starts with such words, separated by spaces.
 
-use super::program::{export, meta, resource};
-use crate::expand::SITE_KEYS;
+use super::keys::{self, SITE_KEYS};
 use quorate_kinds::builtin;
 use quorate_kinds::kind::{Kind, REPEAT};
 
@@ -150,7 +149,7 @@ pub(crate) fn for_misplaced_kind(key: &str, is_list: bool) -> Option<String> {
 
 /// Whether every resource of a site can have this key.
 pub(crate) fn is_common_key(key: &str) -> bool {
-    resource::COMMON_KEYS.contains(&key) || resource::SITE_KEYS.contains(&key) || key == "gone"
+    keys::COMMON_KEYS.contains(&key) || keys::CONTROL_KEYS.contains(&key) || key == "gone"
 }
 
 /// The help for a field that this kind has under another name.
@@ -168,10 +167,10 @@ pub(crate) fn for_declaration_key(key: &str) -> Option<String> {
 
 /// The help for an unknown key of a resource of any kind.
 pub(crate) fn for_resource_key(key: &str) -> Option<String> {
-    if meta::KEYS.contains(&key) {
+    if keys::META_KEYS.contains(&key) {
         return Some(format!("write meta parameters below `meta:`, as in `meta: {{{key}: …}}`"));
     }
-    if export::KEYS.contains(&key) && key != "service" {
+    if keys::EXPORT_KEYS.contains(&key) && key != "service" {
         return Some(format!("for an export, write `export: {{{key}: …}}`"));
     }
     look_up(RESOURCE_KEYS, key)
@@ -225,6 +224,11 @@ pub(crate) fn for_type(field: &str) -> Option<&'static str> {
         "symlink" => "write `symlink: true`, without quotes, and put the target in `source`",
         _ => return None,
     })
+}
+
+/// The values of `state` that a site takes from Ansible, each with quorate's word.
+pub(crate) fn ansible_states(kind: &Kind) -> &'static [(&'static str, &'static str)] {
+    kind.field("state").map_or(&[], |field| field.ansible_values)
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ use quorate_template::CollectRule;
 pub(crate) mod expect;
 pub(crate) mod findings;
 pub(crate) mod habits;
+pub(crate) mod keys;
 mod notation;
 pub(crate) mod program;
 pub mod rules;

@@ -3,12 +3,14 @@
 use std::rc::Rc;
 
 use super::items::Maker;
-use crate::expand::declaration::{Relation, purpose_in};
-use crate::expand::ends::Target;
+use crate::expand::declaration::purpose_in;
 use crate::expand::evaluate::Taint;
-use crate::expand::fill::Link;
 use crate::expand::form::{Consumer, Usage, entry, node, scalar};
+use crate::expand::links::Link;
+use crate::expand::links::Relation;
+use crate::expand::links::Target;
 use crate::mcl::{Data, Entry, Key, Origins, Resource, Value, field_name, unsupported_meta};
+use crate::yaml::keys;
 pub(super) use crate::yaml::program::meta;
 use crate::yaml::program::resource::is_number_or_boolean;
 use crate::yaml::tree::node::{self as tree, Node};
@@ -138,7 +140,7 @@ impl Maker<'_, '_> {
         let known =
             |key| Some((key, literal(meta(resource, key).filter(|it| !it.value.is_unknown())?)));
         let lacks_burst = meta(resource, "burst").is_some_and(|burst| burst.value.is_unknown());
-        let keys = meta::KEYS.into_iter().filter(|key| !(lacks_burst && *key == "limit"));
+        let keys = keys::META_KEYS.into_iter().filter(|key| !(lacks_burst && *key == "limit"));
         Some(("meta", map(first.span, keys.filter_map(known))))
     }
 

@@ -5,10 +5,12 @@ use std::sync::Arc;
 
 use super::Mode;
 use super::world::HostWorld;
-use crate::expand::assemble::too_many;
 use crate::expand::evaluate::Taint;
-use crate::expand::fill::{self, Expanded, ITEM_BYTES, Item, Made, RESOURCES_MAX, is_hidden};
+use crate::expand::expanded::{Expanded, Item, Made};
 use crate::expand::form::hash;
+use crate::expand::limits::too_many;
+use crate::expand::limits::{ITEM_BYTES, RESOURCES_MAX};
+use crate::expand::resource::{self, is_hidden};
 use crate::mcl::{Declared, Edge, End, Entry, Evaluation, Fault, Place, field_name};
 use crate::yaml::findings::Findings;
 use quorate_base::diag::{Diagnostic, Span};
@@ -326,8 +328,10 @@ impl Maker<'_, '_> {
             self.report(Fault::too_much().diagnostic(self.world.script.program.span()));
         }
         if self.hides_a_change && self.mode == Mode::Plan {
-            let mut spec =
-                fill::bare_noop(format!("role:{}", self.name), self.world.script.program.span());
+            let mut spec = resource::bare_noop(
+                format!("role:{}", self.name),
+                self.world.script.program.span(),
+            );
             let text = Taint { stamp: self.stamp, ..Taint::default() }
                 .stamped("<parts that only the host knows>");
             spec.fields.insert("comment", Value::Str(text));

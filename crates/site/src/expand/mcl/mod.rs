@@ -12,86 +12,30 @@ mod fields;
 mod items;
 mod resources;
 mod rules;
+pub(super) mod script;
 mod uses;
 mod world;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use self::script::{Script, read_of};
 pub(crate) use self::uses::Uses;
 pub use self::uses::{Answers, Mode, Queries};
-use self::world::{FileText, read_of};
-use super::declaration::{Body, Declaration, Relation, What};
-use super::ends::{Pattern, Target};
-use super::evaluate::{Note, Scope};
-use super::fill::Link;
+use super::declaration::{Body, Declaration, What};
+use super::files::Files;
 use super::form::{Form, Shape, hash};
-use super::read::{Reader, Role, find};
+use super::reader::{Reader, find};
+use super::role::Role;
 use super::values::{Definition, Variable};
-use super::{Files, Reading, Source};
-use crate::mcl::{self, Input, Loader, METADATA, Metadata, Written};
+use super::{Reading, Source};
+use crate::mcl::{self, Input, Loader, METADATA, Metadata};
 use crate::yaml::findings::Findings;
 use crate::yaml::{expect, scalar};
 use quorate_base::diag::{Diagnostic, Severity, Span};
-use quorate_base::ident::ResourceId;
-use quorate_template::{Dialect, Read, known};
+use quorate_template::{Dialect, known};
 
 const METADATA_KEYS: [&str; 5] = ["main", "path", "files", "license", "parentpathblock"];
-
-/// A compiled program.
-pub(super) struct Script {
-    program: mcl::Program,
-    /// The hash of its files.
-    texts: u64,
-    /// The inputs that it mentions.
-    pub(super) inputs: Vec<Read>,
-    /// The files that `deploy.readfile` has asked for.
-    files: Mutex<BTreeMap<String, FileText>>,
-}
-
-impl Script {
-    /// The resources that the program can declare.
-    pub(super) fn patterns(&self) -> Vec<Pattern> {
-        let pattern = |(kind, name): (&str, Written<'_>)| match name {
-            Written::Literal(name) => Pattern::Exact(ResourceId::new(kind, name)),
-            Written::Between(_) => Pattern::Computed(kind.to_owned()),
-        };
-        BTreeSet::from_iter(self.program.resources().map(|(kind, name, _)| (kind, name)))
-            .into_iter()
-            .map(pattern)
-            .collect()
-    }
-
-    /// The links to what would run after the program, as far as its text says.
-    fn successors(&self) -> Vec<Link> {
-        let link = |(kind, name, span): (&str, Written<'_>, Span)| {
-            let target = match name {
-                Written::Literal(name) => Target::Resource(ResourceId::new(kind, name)),
-                // This would also hold up the resources that the program waits for.
-                Written::Between(["", ""]) => return None,
-                Written::Between(ends) => {
-                    Target::Like(Pattern::Open(kind.to_owned(), ends.map(str::to_owned)))
-                }
-            };
-            Some(Link { relation: Relation::Before, target, span })
-        };
-        self.program.successors().filter_map(link).collect()
-    }
-
-    /// Identifies the texts of the program, and the inputs that they mention.
-    fn version(&self, scope: Scope<'_>) -> u64 {
-        let inputs = self.inputs.iter().map(|read| match scope.input(read) {
-            (value, Some(Note::Tainted(taint)), _) => (value, taint.stamp),
-            (value, ..) => (value, 0),
-        });
-        hash(&(self.texts, Vec::from_iter(inputs)))
-    }
-
-    /// The first place at which the program mentions an input.
-    pub(super) fn mention_of(&self, wanted: &Input) -> Option<Span> {
-        self.program.inputs().find(|(input, ..)| *input == wanted).map(|(_, span, _)| span)
-    }
-}
 
 impl Source {
     /// Compiles a site whose only content is a program. Without `main`, its metadata names it.
@@ -120,7 +64,7 @@ impl Source {
     pub fn has_the_files_that_it_read(&self) -> bool {
         self.scripts().all(|script| {
             let read = script.files.lock().unwrap_or_else(PoisonError::into_inner).clone();
-            read.iter().all(|(path, text)| *text == world::file_text(&*self.files, path))
+            read.iter().all(|(path, text)| *text == script::file_text(&*self.files, path))
         })
     }
 }

@@ -6,9 +6,9 @@ use super::Mode;
 use super::fields::{after_outputs, fields, list, literal, map, meta, set_meta};
 use super::items::Maker;
 use crate::expand::evaluate::Taint;
-use crate::expand::fill::{self, Item, Made};
+use crate::expand::expanded::{Item, Made};
 use crate::expand::form::{hash, scalar};
-use crate::expand::privacy;
+use crate::expand::{privacy, resource};
 use crate::mcl::{Data, Origins, Resource};
 use crate::yaml::findings::Findings;
 use crate::yaml::tree::node::Node;
@@ -154,7 +154,7 @@ impl Maker<'_, '_> {
             keys.push(("recv", map(span, all.iter().map(|(field, one)| (&**field, sender(one))))));
         }
         let mut sink = Findings::expanded();
-        let (mut spec, is_damaged) = fill::read_resource(kind, &map(span, keys), &mut sink)?;
+        let (mut spec, is_damaged) = resource::read_resource(kind, &map(span, keys), &mut sink)?;
         if !taint.secrets.is_empty() && kind.name() == VALUE {
             mark_secret(kind, &mut spec.fields);
         }
@@ -175,7 +175,7 @@ impl Maker<'_, '_> {
             }
         }
         let folder = (&*self.world.context.source.files, &*resource.module);
-        let found = fill::build(kind, &mut spec, is_damaged || !can_judge, folder);
+        let found = resource::build(kind, &mut spec, is_damaged || !can_judge, folder);
         sink.found.extend(found.filter(|_| can_judge));
         let unknown = resource.entries.iter().filter(|entry| entry.value.is_unknown());
         let is_known = unknown.clone().next().is_none();
@@ -188,7 +188,7 @@ impl Maker<'_, '_> {
             let why = format!("it waits for {}", listed(live.chain(outputs)));
             let runs = !self.world.context.is_preview || self.mode == Mode::DryRun;
             spec.fields.extend(untyped);
-            fill::stand_in(&mut spec, runs.then_some(&why), true);
+            resource::stand_in(&mut spec, runs.then_some(&why), true);
         }
         let is_clean = is_known && sink.found.is_empty();
         sink.found.into_iter().for_each(|found| self.report_about(resource, found));

@@ -5,12 +5,13 @@ use std::sync::Arc;
 
 use super::fields::{after_outputs, list, literal, map, set_meta};
 use super::items::{Maker, ids};
-use crate::expand::assemble::RULES_MAX;
-use crate::expand::declaration::Relation;
-use crate::expand::ends::Target;
 use crate::expand::evaluate::Taint;
-use crate::expand::fill::{Item, Link, Made};
+use crate::expand::expanded::{Item, Made};
 use crate::expand::form::scalar;
+use crate::expand::limits::RULES_MAX;
+use crate::expand::links::Link;
+use crate::expand::links::Relation;
+use crate::expand::links::Target;
 use crate::mcl::{Data, Edge, Entry, Key, Resource, Value};
 use crate::yaml::findings::Findings;
 use crate::yaml::rules::rule;
@@ -181,7 +182,7 @@ impl Maker<'_, '_> {
             self.result
                 .holders
                 .get_or_insert_default()
-                .insert(crate::expand::ends::rule_id(&rule.id));
+                .insert(crate::expand::links::rule_id(&rule.id));
         }
         let mut links = after_outputs(taint, span);
         for Edge { comes_first, notify, other } in &resource.edges {

@@ -4,10 +4,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::Script;
 use super::items::{self, Built, Kept};
+use super::script::Script;
 use super::world::{HostWorld, Seen};
-use crate::expand::fill::{self, Context, Expanded, Item, Made};
+use crate::expand::expanded::{self, Expanded, Item, Made};
+use crate::expand::fill::Context;
+use crate::expand::resource;
 use crate::mcl::{Answer, Query};
 use quorate_base::diag::{Diagnostic, Sources, Span};
 use quorate_template::Work;
@@ -208,7 +210,7 @@ impl Uses {
 
         let sources = context.scope.sources;
         let error =
-            evaluated.error().or(one.rejection.as_ref()).map(|it| fill::one_line(it, sources));
+            evaluated.error().or(one.rejection.as_ref()).map(|it| expanded::one_line(it, sources));
         let awaited = one.awaited().filter(|_| !context.is_preview);
         let Some(why) = error.clone().or_else(|| Some(format!("it waits for {}", awaited?))) else {
             return evaluated;
@@ -229,7 +231,7 @@ impl Uses {
 
 fn stand_in(script: &Script, why: &str, waits: bool, sources: &Sources) -> Expanded {
     let span = script.program.span();
-    let mut spec = fill::bare_noop(sources.place(span), span);
-    fill::stand_in(&mut spec, Some(why), waits);
+    let mut spec = resource::bare_noop(sources.place(span), span);
+    resource::stand_in(&mut spec, Some(why), waits);
     Expanded::of(vec![Item { links: script.successors(), ..Item::new(Made::Failure(spec)) }])
 }

@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::sync::PoisonError;
 
-use super::{Answers, Queries, Script};
+use super::script::{FileText, Script, file_text, read_of};
+use super::{Answers, Queries};
+use crate::expand::classes;
 use crate::expand::evaluate::{self, Note, Taint};
 use crate::expand::fill::Context;
-use crate::expand::{Files, classes};
 use crate::mcl::{Answer, Fault, Input, Origin, Origins, Query, Type, Value, World};
 use quorate_base::diag::{Diagnostic, Span};
 use quorate_base::ident::ResourceId;
@@ -17,35 +18,6 @@ use quorate_template::Read;
 /// How many queries a host can follow, and how many of them can be commands.
 const QUERIES_MAX: usize = 1_000;
 const COMMANDS_MAX: usize = 32;
-
-/// See [`World::file`].
-pub(super) type FileText = Option<Result<Value, &'static str>>;
-
-pub(super) fn file_text(files: &dyn Files, path: &str) -> FileText {
-    match files.read(path) {
-        Ok(bytes) => {
-            Some(String::from_utf8(bytes).map(Value::from).map_err(|_| "is not UTF-8 text"))
-        }
-        Err(_) => files.locate(path).ok().map(|_| Err("is not a file that can be read")),
-    }
-}
-
-/// An input as a template would name it.
-pub(super) fn read_of(input: &Input) -> Read {
-    let (root, keys): (_, &[&str]) = match input {
-        Input::Host => ("me", &["host"]),
-        Input::Labels => ("me", &["labels"]),
-        Input::Groups => ("me", &["groups"]),
-        Input::Fact(name) => ("me", &["facts", name]),
-        Input::Variable(name) => ("vars", &[name]),
-        Input::Parameter(name) => ("params", &[name]),
-    };
-    Read {
-        root: root.to_owned(),
-        keys: keys.iter().map(|key| (*key).to_owned()).collect(),
-        ..Read::default()
-    }
-}
 
 /// All that has decided the result of an evaluation.
 #[derive(Default)]

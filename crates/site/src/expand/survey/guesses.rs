@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 
 use super::hosts::{ImaginedHost, Origin};
 use crate::expand::declaration::{Body, Open, What};
+use crate::expand::expanded::Made;
 use crate::expand::exposure::Place;
-use crate::expand::fill::Made;
 use crate::expand::form::Form;
 use crate::expand::hosts::Selector;
 use crate::expand::lint::Name;
-use crate::expand::walk::{Placed, Walk};
+use crate::expand::placed::{Placed, Walk};
 use quorate_base::diag::{Diagnostic, Span};
 use quorate_template::Read;
 

@@ -3,20 +3,12 @@
 use std::sync::Arc;
 
 use super::{Evaluator, decided_by, unchecked};
-use crate::mcl::fault::{Cause, Fault, Outcome};
+use crate::mcl::fault::{Cause, Fault, Outcome, nonzero};
 use crate::mcl::frames::FrameId;
 use crate::mcl::functions::Function;
 use crate::mcl::scope::Meaning;
 use crate::mcl::syntax::{Body, Expr, NameId, Node, Operator};
 use crate::mcl::value::{Data, Origins, Value};
-
-/// Rejects a divisor of zero.
-pub(in crate::mcl) fn nonzero(divisor: &Value) -> Outcome<()> {
-    match divisor.data {
-        Data::Int(0) | Data::Float(0.0) => Err(Fault::missing("the divisor is zero")),
-        _ => Ok(()),
-    }
-}
 
 fn compute(operator: Operator, left: &Value, right: &Value) -> Outcome {
     let whole = |number: Option<i64>| number.map(Value::from).ok_or_else(Fault::overflow);

@@ -17,7 +17,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::sync::Arc;
 
-pub(super) use self::expressions::nonzero;
 use super::Program;
 use super::fault::{Cause, Fault, Outcome};
 use super::frames::{Depth, FrameId, Frames};

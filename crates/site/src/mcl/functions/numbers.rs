@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use super::{Call, Row};
-use crate::mcl::eval::nonzero;
+use crate::mcl::fault::nonzero;
 use crate::mcl::fault::{Fault, Outcome};
 use crate::mcl::value::{Data, Value};
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::yaml::findings::Findings;
+use crate::yaml::keys::EXPORT_KEYS;
 use crate::yaml::rules::{select, setting};
 use crate::yaml::tree::node::{Data, Entry, Node};
 use crate::yaml::{expect, scalar};
@@ -12,11 +13,6 @@ use quorate_base::spec::rule::Lifetime;
 use quorate_base::spec::{HostSelector, Terms};
 use quorate_kinds::kind::Kind;
 use quorate_template::matching::{Scope, Template};
-
-pub(crate) const KEYS: [&str; 13] = [
-    "to", "channel", "as", "labels", "set", "only", "seal", "lifetime", "when", "while", "service",
-    "drain", "linger",
-];
 
 /// How many labels an export may have.
 const LABELS_MAX: usize = 32;
@@ -33,7 +29,7 @@ pub(crate) fn read(kind: &Kind, entries: &[Entry], sink: &mut Findings) -> Terms
     for Entry { key, value } in entries {
         let name = key.text.as_ref();
         match name {
-            _ if value.is_null() && KEYS.contains(&name) => {}
+            _ if value.is_null() && EXPORT_KEYS.contains(&name) => {}
             "to" => {
                 if let Some(to) = select::hosts("`to`", value, sink) {
                     terms.to = to;
@@ -79,7 +75,7 @@ pub(crate) fn read(kind: &Kind, entries: &[Entry], sink: &mut Findings) -> Terms
             "lifetime" | "when" => time(name, value, &mut terms, sink),
             "while" | "service" | "drain" | "linger" => {}
             _ => {
-                sink.unknown_key("", key, " in `export`", KEYS);
+                sink.unknown_key("", key, " in `export`", EXPORT_KEYS);
             }
         }
     }

@@ -8,28 +8,13 @@ use std::time::Duration;
 
 use super::unsupported;
 use crate::yaml::findings::Findings;
+use crate::yaml::keys::META_KEYS;
 use crate::yaml::notation::{self, Counts};
 use crate::yaml::tree::node::{Entry, Key, Node};
 use crate::yaml::tree::syntax_errors;
 use crate::yaml::{expect, habits, scalar};
 use quorate_base::diag::{Diagnostic, Span, suggest};
 use quorate_base::spec::{Limit, Meta, Retry, Semaphore, SemaphoreError};
-
-/// The keys that a resource's `meta` map accepts.
-pub(crate) const KEYS: [&str; 12] = [
-    "autoedge",
-    "autogroup",
-    "burst",
-    "delay",
-    "limit",
-    "noop",
-    "poll",
-    "retry",
-    "retryreset",
-    "rewatch",
-    "sema",
-    "timeout",
-];
 
 /// All numbers that are not negative.
 const ANY: RangeInclusive<i64> = 0..=i64::MAX;
@@ -41,7 +26,7 @@ pub(crate) fn read(value: &Node, sink: &mut Findings) -> Meta {
     let entries = expect::map(value, "`meta`", "of meta parameters", sink);
     for Entry { key, value } in entries.unwrap_or_default() {
         let name = &*key.text;
-        if !KEYS.contains(&name) {
+        if !META_KEYS.contains(&name) {
             unknown(key, sink);
         } else if !value.is_null() {
             draft.take(name, value, sink);
@@ -99,7 +84,7 @@ impl Draft {
                 self.burst = found.map(|burst| (burst, value.span));
             }
             "sema" => locks(value, meta, sink),
-            // The caller has checked that the key is in `KEYS`.
+            // The caller has checked that the key is in `META_KEYS`.
             _ => {}
         }
     }
@@ -202,6 +187,6 @@ fn unknown(key: &Key, sink: &mut Findings) {
     }
     sink.add_with_hint(found, || match name {
         "retries" | "tries" => Some("did you mean `retry`?".to_owned()),
-        _ => suggest(name, KEYS, "known meta parameters"),
+        _ => suggest(name, META_KEYS, "known meta parameters"),
     });
 }

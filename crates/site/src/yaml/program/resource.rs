@@ -6,6 +6,7 @@ use std::sync::{Arc, LazyLock};
 
 use super::{export, meta, received, unsupported};
 use crate::yaml::findings::Findings;
+use crate::yaml::keys::{COMMON_KEYS, CONTROL_KEYS};
 use crate::yaml::rules::select;
 use crate::yaml::tree::node::{Data, Entry, Key, Node};
 use crate::yaml::{expect, habits, scalar, traps};
@@ -57,12 +58,6 @@ impl ReadSoFar {
 
 /// The name prefix of a resource that is exported but not applied on this host.
 pub(crate) const MARK: &str = "@@";
-
-/// The keys that every resource can have, in addition to its kind's fields.
-pub(crate) const COMMON_KEYS: [&str; 6] = ["name", "meta", "recv", "hidden", "export", "hosts"];
-
-/// The keys that every resource, rule and use of a role can have in a site, besides `hosts`.
-pub(crate) const SITE_KEYS: [&str; 5] = ["for_each", "if", "after", "before", "notify"];
 
 /// Some versions of mgmt accepted these keys as meta parameters, because of a bug in mgmt's
 /// decoder.
@@ -324,7 +319,7 @@ fn unknown_key(kind: &Kind, key: &Key, value: &Node, sink: &mut Findings) -> boo
     }
 
     let fields = kind.fields().iter().map(|field| field.name);
-    let of_site = SITE_KEYS.into_iter().chain(["gone"]).filter(|_| sink.is_expanded);
+    let of_site = CONTROL_KEYS.into_iter().chain(["gone"]).filter(|_| sink.is_expanded);
     let near = nearest(name, COMMON_KEYS.into_iter().chain(of_site).chain(fields.clone()));
     let help = match (near, &value.data) {
         (Some(near), _) => format!("did you mean `{near}`?"),

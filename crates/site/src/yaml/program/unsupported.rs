@@ -81,7 +81,7 @@ mod tests {
                 assert!(!field(built.name(), one.name), "{} {}", built.name(), one.name);
             }
         }
-        for built in super::super::meta::KEYS {
+        for built in crate::yaml::keys::META_KEYS {
             assert!(!meta(built), "{built}");
         }
         assert!(all().len() >= 6);

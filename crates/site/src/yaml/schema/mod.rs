@@ -8,7 +8,8 @@ use serde_json::{Map, Value, json};
 
 use self::rules::{hosts, labels, matcher, rule_of_any_form, term, texts, where_key};
 pub use self::site::{editor_schema, role_schema, site_schema};
-use super::program::{self, edges, export, meta, resource};
+use super::keys;
+use super::program::{self, edges};
 use super::rules::select;
 use quorate_kinds::builtin;
 use quorate_kinds::kind::{FieldDef, FieldType, Kind, Notation};
@@ -105,7 +106,7 @@ fn schema_with(kinds: &[&Kind]) -> Value {
         ("element", json!({"type": ["string", "number", "boolean"]})),
         ("name", json!({"type": ["string", "number", "boolean"]})),
         ("kind", json!({"enum": names})),
-        ("meta", nullable(object(&meta::KEYS, meta_key, &[]))),
+        ("meta", nullable(object(&keys::META_KEYS, meta_key, &[]))),
         ("sender", object(&["key", "kind", "name"], sender_key, &["key", "kind", "name"])),
         ("end", object(&edges::END_KEYS, end_key, &["kind", "name"])),
         ("edge", object(&edges::KEYS, edge_key, &["from", "to"])),
@@ -116,7 +117,10 @@ fn schema_with(kinds: &[&Kind]) -> Value {
         ("where", nullable(object(&select::WHERE_KEYS, where_key, &[]))),
         ("set", json!({"type": ["object", "null"]})),
         ("texts", texts()),
-        ("export", json!({"anyOf": [{"$ref": "#/$defs/bool"}, object(&export::KEYS, term, &[])]})),
+        (
+            "export",
+            json!({"anyOf": [{"$ref": "#/$defs/bool"}, object(&keys::EXPORT_KEYS, term, &[])]}),
+        ),
     ]
     .into_iter()
     .map(|(name, def)| (name.to_owned(), def))
@@ -165,7 +169,7 @@ fn object(
 fn resource(kind: &Kind) -> Value {
     let mut properties: Map<String, Value> =
         kind.fields().iter().map(|it| (it.name.to_owned(), field(it))).collect();
-    for key in resource::COMMON_KEYS {
+    for key in keys::COMMON_KEYS {
         properties.insert(key.to_owned(), common_key(key));
     }
     // quorate ignores these keys with a warning. mgmt ignores them silently.

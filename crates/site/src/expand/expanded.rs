@@ -1,0 +1,100 @@
+//! The result of one declaration on one host: its resources, edges, rules or uses of a role.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::evaluate::Names;
+use super::form::Consumer;
+use super::item_list::ItemList;
+use super::links::Link;
+use quorate_base::diag::{Diagnostic, Sources, Span};
+use quorate_base::ident::ResourceId;
+use quorate_engine::graph::{EdgeSpec, ResourceSpec};
+use quorate_template::{FullRule, Value};
+
+/// The result of a declaration on one host.
+#[derive(Clone, Default)]
+pub(super) struct Expanded {
+    pub(super) items: ItemList,
+    pub(super) findings: Vec<Diagnostic>,
+    /// Whether `if` has left out an item.
+    pub(super) is_partial: bool,
+    /// The secrets that the fields contain.
+    pub(super) secrets: BTreeSet<String>,
+    /// The resources and rules with these secrets. `None` means all items.
+    pub(super) holders: Option<BTreeSet<ResourceId>>,
+    /// The fields that read a secret or an output.
+    pub(super) field_inputs: Vec<FieldInput>,
+    /// Identifies the branches that the templates took.
+    pub(super) trail: u64,
+    /// Set if the items are those of an earlier expansion. Says why there is no new result.
+    pub(super) kept: Option<String>,
+}
+
+/// The result of a declaration for one item.
+#[derive(Clone)]
+pub(super) struct Item {
+    pub(super) made: Made,
+    pub(super) links: Vec<Link>,
+    /// The value of `item`, without its secrets.
+    pub(super) item: Option<Value>,
+}
+
+#[derive(Clone)]
+pub(super) enum Made {
+    Resource(ResourceSpec),
+    Edge(EdgeSpec),
+    Rule(Arc<FullRule>),
+    /// The use of a role, with its name and the parameters that it gives.
+    /// A class of Puppet also brings its content.
+    Use(String, Box<Names>, Option<Arc<Expanded>>),
+    /// The links are the resources that a `notify` to the role reaches.
+    Refresh,
+    /// A resource that fails, in place of a result that has not even a name.
+    Failure(ResourceSpec),
+}
+
+impl Expanded {
+    pub(super) fn of(items: Vec<Item>) -> Self {
+        Expanded { items: ItemList::new(items), ..Expanded::default() }
+    }
+
+    pub(super) fn error(&self) -> Option<&Diagnostic> {
+        self.findings.iter().find(|found| found.is_error())
+    }
+}
+
+impl Made {
+    /// The resource that is declared or gathered.
+    pub(super) fn resource_id(&self) -> Option<&ResourceId> {
+        match self {
+            Made::Resource(spec) => Some(&spec.id),
+            Made::Rule(rule) => rule.gather.as_ref().map(|gather| &gather.id),
+            _ => None,
+        }
+    }
+}
+
+impl Item {
+    pub(super) fn new(made: Made) -> Self {
+        Item { made, links: Vec::new(), item: None }
+    }
+}
+
+/// An error on one line, with its place and its help.
+pub(super) fn one_line(found: &Diagnostic, sources: &Sources) -> String {
+    let help = found.help.as_ref().map(|help| format!("; {help}")).unwrap_or_default();
+    format!("{}: {}{help}", sources.place(found.span), found.message)
+}
+
+/// A field whose template reads a secret or an output.
+#[derive(Clone)]
+pub(super) struct FieldInput {
+    /// The resource that is declared or gathered.
+    pub(super) owner: ResourceId,
+    pub(super) field: &'static str,
+    pub(super) consumer: Consumer,
+    pub(super) span: Span,
+    pub(super) has_secret: bool,
+    pub(super) outputs: BTreeSet<ResourceId>,
+}
