@@ -5,8 +5,7 @@
 use super::declaration::{Declaration, Open, What, own, structure};
 use super::evaluate::{Failure, Scope};
 use super::form::{Form, Shape};
-use super::placed::Walk;
-use super::placed::with_uses;
+use super::placed::{Walk, with_uses};
 use super::reader::{Reader, find};
 use crate::yaml::keys::ASSERTION_KEYS;
 use crate::yaml::tree::node::{Data, Entry, Node};

@@ -7,7 +7,7 @@
 use super::declaration::{Body, Declaration};
 use super::expanded::Made;
 use super::form::Shape;
-use super::placed::{Placed, Walk};
+use super::placed::{Parent, Placed, Walk};
 use quorate_base::ident::ResourceId;
 
 pub(super) fn name(walk: &Walk<'_>, placed: &Placed<'_>, id: &ResourceId) -> String {
@@ -17,7 +17,7 @@ pub(super) fn name(walk: &Walk<'_>, placed: &Placed<'_>, id: &ResourceId) -> Str
 
     let mut roles = String::new();
     let mut frame = placed.frame;
-    while let Some((outer, at)) = walk.frames[frame].parent {
+    while let Some(Parent { frame: outer, placed: at }) = walk.frames[frame].parent {
         let entry = walk.placed[at].declaration;
         let entries = &walk.source.roles[walk.frames[outer].role].declarations;
         let number = number(entries, entry, |other| other.role() == entry.role());

@@ -45,9 +45,14 @@ pub(super) enum Made {
     Resource(ResourceSpec),
     Edge(EdgeSpec),
     Rule(Arc<FullRule>),
-    /// The use of a role, with its name and the parameters that it gives.
-    /// A class of Puppet also brings its content.
-    Use(String, Box<Names>, Option<Arc<Expanded>>),
+    /// The use of a role.
+    Use {
+        name: String,
+        /// The parameters that the use gives, without the defaults of the role.
+        params: Box<Names>,
+        /// The resources of a role that is a class of Puppet.
+        class_content: Option<Arc<Expanded>>,
+    },
     /// The links are the resources that a `notify` to the role reaches.
     Refresh,
     /// A resource that fails, in place of a result that has not even a name.

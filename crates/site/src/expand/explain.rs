@@ -10,7 +10,7 @@ use super::evaluate::{Note, Outcome, Taint};
 use super::expanded::{self, Item, Made};
 use super::form::Form;
 use super::links::Target;
-use super::placed::{Placed, Walk};
+use super::placed::{Parent, Placed, Walk};
 use super::values::{Action, Applied, Override, one_line};
 use super::{Host, Memo, Source};
 use crate::mcl::Input;
@@ -110,7 +110,7 @@ impl Walk<'_> {
     }
 
     fn is_inside(&self, frame: usize, role: &str) -> bool {
-        let Some((outer, _)) = self.frames[frame].parent else { return false };
+        let Some(Parent { frame: outer, .. }) = self.frames[frame].parent else { return false };
         let own = &self.source.roles[self.frames[frame].role].name;
         own == role || self.path(frame) == role || self.is_inside(outer, role)
     }
@@ -125,7 +125,7 @@ impl Walk<'_> {
                 Some(gather) => gather.id.to_string(),
                 None => format!("rule:{}", rule.id),
             },
-            Made::Edge(_) | Made::Use(..) | Made::Refresh => return None,
+            Made::Edge(_) | Made::Use { .. } | Made::Refresh => return None,
         })
     }
 
@@ -156,7 +156,7 @@ impl Walk<'_> {
                 let fields = rule.gather.as_ref().map_or(&rule.set, |gather| &gather.fields);
                 fields.iter().map(|(key, value)| field((key, value))).collect::<BTreeMap<_, _>>()
             }
-            Made::Edge(_) | Made::Use(..) | Made::Refresh => BTreeMap::new(),
+            Made::Edge(_) | Made::Use { .. } | Made::Refresh => BTreeMap::new(),
         };
         let span = match (&item.made, declaration.script()) {
             (Made::Resource(spec), Some(_)) => spec.span,
@@ -165,7 +165,8 @@ impl Walk<'_> {
         };
         let input =
             |read: &Read| (read.path(), self.scope(*frame).input(read).0.map(|it| one_line(&it)));
-        let used = self.frames[*frame].parent.map(|(_, at)| self.placed[at].declaration.span);
+        let used =
+            self.frames[*frame].parent.map(|parent| self.placed[parent.placed].declaration.span);
         ResourceStory {
             id,
             place: self.place(span),

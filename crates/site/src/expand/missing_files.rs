@@ -1,7 +1,6 @@
 //! Looks for the file that the author meant, when a site names one that does not exist.
 
-use super::files::Files;
-use super::files::Folder;
+use super::files::{Files, Folder};
 use quorate_base::diag::nearest;
 
 /// The directories of a site or a role in which input files usually are.

@@ -1,86 +1,86 @@
-//! Expands a site for one host into a [`Program`].
+//! Expands a site for one host into a [`Program`], which the engine then applies.
 //!
-//! [`Source::read`] compiles the files of a site once, and reports the mistakes that need no host.
-//! [`Source::for_host`] then fills a copy of each declaration, and passes it to the readers in
-//! [`crate::yaml`]. The agent and `quorate plan` both call these two functions.
+//! A *site* describes all hosts: a graph file that starts with `language`, and the *roles* that it
+//! uses. Both consist of *declarations*: resources, edges, collect rules and uses of a role, whose
+//! values may be templates. The agent and `quorate plan` expand a site with the same two calls:
 //!
-//! | file | for |
-//! |---|---|
-//! | `read`, `declaration`, `form` | compile the files, their declarations and their texts |
-//! | `reuse` | keeps the compiled roles that a deploy has not changed |
-//! | `variables`, `inherited` | compile the values of variables, overrides and parameters |
-//! | `template_choice` | compiles the files that a `template` with a template can name |
-//! | `secret_map` | the secrets that hold a map |
-//! | `hosts` | groups, and the key `hosts` |
-//! | `samples`, `survey` | invent hosts, and check the site for them without a cluster |
-//! | `slips`, `missing_files` | warn about misleading texts; find a file with a similar name |
-//! | `values`, `evaluate` | the variables of a host; one template with its secrets and outputs |
-//! | `masks` | the open parts of a value that has secrets |
-//! | `fill` | turns one declaration into resources, rules or uses of a role |
-//! | `walk` | visits the roles of a host, and reuses earlier results |
-//! | `assemble`, `ends` | merge equal declarations, and resolve the ends of edges |
-//! | `default_locks` | names the lock of a service without `lock` |
-//! | `patch`, `item_list` | update the last program, and share what is unchanged |
-//! | `assertions` | the key `assert` |
-//! | `classes` | the roles that are classes of Puppet |
-//! | `mcl` | the roles that are programs in mcl |
-//! | `undo_keys` | the keys `gone`, `rollback`, `forget` and `undocmd` |
-//! | `exports` | finds the mistakes in exports that no host may get |
-//! | `exposure`, `lint`, `differences` | warn about the ways of secrets, and surprising values |
-//! | `privacy` | seals the private fields of an export |
-//! | `readers` | finds where a site must say who may read a value |
-//! | `explain` | says where a value or a resource comes from |
+//! 1. [`Source::read`] compiles the files once, and reports the mistakes that need no host.
+//! 2. [`Source::for_host`] *walks* through the roles of a host, *fills* the templates of each
+//!    declaration with the host's values, and *assembles* the results into a program.
+//!
+//! This file has the types that go into these calls and come out of them. To follow the main path,
+//! read `read`, `for_host`, `walk`, `fill` and `assemble`, in that order.
 
-mod assemble;
-pub(crate) mod assertions;
-mod classes;
+// The compiled site.
 mod declaration;
-mod default_locks;
-mod differences;
-mod ends;
-mod evaluate;
-mod expanded;
-mod explain;
-mod exports;
-mod exposure;
 mod files;
-mod fill;
 mod form;
-mod gathered_files;
 mod hosts;
-mod inherited;
-mod item_list;
 mod limits;
 mod links;
-mod lint;
-mod loop_items;
-mod masks;
-pub mod mcl;
-mod missing_files;
-mod patch;
-mod placed;
-mod privacy;
+mod role;
+
+// Step 1: compile the files.
+mod inherited;
 mod read;
 mod read_declaration;
+mod read_files;
 mod read_form;
 mod read_hosts;
+mod read_role;
 mod reader;
-mod readers;
-mod resource;
 mod reuse;
-mod role;
-mod rule_names;
-mod samples;
-mod secret_map;
-mod slips;
-mod survey;
 mod template_choice;
-mod trial_hosts;
 mod undo_keys;
-mod undo_policy;
-mod values;
 mod variables;
+
+// Step 2: compute the variables of a host, and fill its declarations.
+mod evaluate;
+mod expanded;
+mod fill;
+mod filler;
+mod for_host;
+mod item_list;
+mod loop_items;
+mod masks;
+mod memo;
+mod placed;
+mod privacy;
+mod resource;
+mod values;
 mod walk;
+
+// Step 2, continued: build the program, or patch the last one.
+mod assemble;
+mod assemble_edges;
+mod assemble_ends;
+mod default_locks;
+mod ends;
+mod patch;
+mod rule_names;
+mod undo_policy;
+
+// Features with a part in each step: `assert`, roles in Puppet or mcl, and secrets that hold a map.
+mod assertions;
+mod classes;
+pub mod mcl;
+mod secret_map;
+
+// Checks, warnings and hints.
+mod differences;
+mod exports;
+mod exposure;
+mod gathered_files;
+mod lint;
+mod missing_files;
+mod readers;
+mod slips;
+
+// Questions about a site that need no cluster.
+mod explain;
+mod samples;
+mod survey;
+mod trial_hosts;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -89,16 +89,14 @@ use std::sync::{Arc, LazyLock};
 pub use self::evaluate::without_stamps;
 pub use self::explain::{ResourceStory, Step, Story, VariableStory};
 pub use self::files::{Files, SourceFlaw};
+pub use self::memo::Memo;
 pub use self::read_declaration::USE_KEYS;
 pub use self::reuse::CompiledRoles;
-use self::role::Role;
 pub use self::role::role_of_path;
 pub use self::samples::{ExportOutline, SampleHosts};
 pub use self::secret_map::{outline_of_secret, values_of_secret};
 pub use self::survey::SurveyFinding;
-use self::undo_policy::SiteUndo;
 pub use self::variables::OVERRIDE_KEYS;
-pub use self::walk::Memo;
 pub use crate::yaml::keys::{ROLE_KEYS, SITE_KEYS};
 use quorate_base::diag::{Diagnostic, Sources, Span};
 use quorate_base::facts::Facts;
@@ -114,36 +112,103 @@ pub const OUTPUT: &str = "output";
 
 /// Whether the first key of a graph file is `language`. Reads only the start of the text.
 pub fn is_site(text: &str) -> bool {
-    let lines = text.trim_start_matches('\u{feff}').split(['\n', '\r']);
-    let mut lines = lines.map(|line| line.trim_start_matches("---").trim_start_matches([' ', '{']));
-    let first = lines.find(|line| !line.trim().is_empty() && !line.starts_with(['#', '%']));
-    let key = first.and_then(|line| line.split_once(':'));
-    key.is_some_and(|(key, _)| key.trim().trim_matches(['"', '\'']) == "language")
+    let without_bom = text.trim_start_matches('\u{feff}');
+    for line in without_bom.split(['\n', '\r']) {
+        // The key may follow the start of a document, or the brace of a map in flow style.
+        let line = line.trim_start_matches("---").trim_start_matches([' ', '{']);
+        let is_comment_or_directive = line.starts_with(['#', '%']);
+        if line.trim().is_empty() || is_comment_or_directive {
+            continue;
+        }
+
+        let Some((key, _)) = line.split_once(':') else { return false };
+        return key.trim().trim_matches(['"', '\'']) == "language";
+    }
+    false
 }
 
 /// A compiled site without mistakes in its syntax and its names.
 pub struct Source {
+    /// The value of the key `graph`.
     name: String,
+    /// The version of the language, which decides how values and templates are read.
     dialect: Dialect,
     /// The warnings of the lint, which no host repeats.
     warnings: Vec<Diagnostic>,
+    /// See [`Source::export_mistakes`].
     export_mistakes: Vec<Diagnostic>,
+    /// The texts of the files, which the spans in findings point into.
     sources: Arc<Sources>,
     files: Arc<dyn Files>,
     /// The files that were read, without the input files of resources.
     paths: BTreeSet<String>,
     variables: values::Variables,
+    /// The entries of `overrides`, which change variables for some hosts.
     overrides: Vec<values::Override>,
     groups: hosts::Groups,
+    /// The names, patterns and label tests with which the site selects hosts.
     host_terms: hosts::HostTerms,
     /// The facts that a template or a program can read.
     read_facts: BTreeSet<&'static str>,
-    undo: SiteUndo,
+    undo: undo_policy::SiteUndo,
     puppet: classes::SitePuppet,
-    /// The first entry is the site itself.
-    roles: Arc<[Arc<Role>]>,
-    /// Only edges need the index, so it is built on demand.
+    /// The first entry holds the declarations of the graph file itself.
+    roles: Arc<[Arc<role::Role>]>,
+    /// The names that an edge can refer to. Only edges need them, so they are indexed on demand.
     ends: LazyLock<ends::Index, Box<dyn FnOnce() -> ends::Index + Send>>,
+}
+
+impl Source {
+    /// The value of the key `language`.
+    pub fn language(&self) -> u32 {
+        self.dialect.language()
+    }
+
+    /// The files that the findings refer to.
+    pub fn sources(&self) -> &Arc<Sources> {
+        &self.sources
+    }
+
+    /// The paths of the roles, templates, age files and other files that belong to the site.
+    pub fn paths(&self) -> &BTreeSet<String> {
+        &self.paths
+    }
+
+    /// Whether [`Source::read`] would give this site again, for a graph file with this text.
+    pub fn is_current(&self, text: &str) -> bool {
+        let graph_file = self.sources.texts().next();
+        graph_file == Some(text) && self.files.are_unchanged()
+    }
+
+    /// The facts that can change the result of this site. An unknown fact is `null`.
+    pub fn relevant_facts(&self, facts: &Facts) -> serde_json::Map<String, serde_json::Value> {
+        let mut relevant = serde_json::Map::new();
+        for &name in &self.read_facts {
+            let value = facts.values().get(name).map(Value::to_json).unwrap_or_default();
+            relevant.insert(name.to_owned(), value);
+        }
+        relevant
+    }
+
+    /// Whether a role with this name was compiled as a part of the site.
+    pub fn has_role(&self, name: &str) -> bool {
+        self.roles.iter().any(|role| role.name == name)
+    }
+
+    /// Whether the site has `confirm: true`.
+    pub fn confirms(&self) -> bool {
+        self.undo.confirms
+    }
+
+    /// See [`Files::editable_directories`].
+    pub fn editable_directories(&self) -> Vec<String> {
+        self.files.editable_directories()
+    }
+
+    /// The host names and patterns of each group.
+    pub fn groups(&self) -> impl Iterator<Item = (&str, &[String])> {
+        self.groups.iter().map(|(name, group)| (name.as_str(), group.patterns.as_slice()))
+    }
 }
 
 impl fmt::Debug for Source {
@@ -168,18 +233,18 @@ pub struct Reading {
 pub enum Roles {
     /// Only the roles that the site uses.
     Used,
-    /// The same roles. The files that they copy are searched for mistakes too.
+    /// The used roles. The files that they copy are searched for mistakes too.
     Reviewed,
-    /// Also the other roles. Each of them gets a warning.
+    /// Like `Reviewed`, but also the unused roles. Each of those gets a warning.
     All,
 }
 
 /// The host for which a site is expanded.
 #[derive(Clone, Copy)]
 pub struct Host<'a> {
-    /// The name and the labels.
+    /// The name and the labels of the host.
     pub me: &'a ThisHost,
-    /// The facts.
+    /// The facts about the machine, which templates read as `me.facts`.
     pub facts: &'a Facts,
     /// The values that only the host itself has. Without them, the result is a preview: fields
     /// show `<secret NAME>` and `<output NAME>`.
@@ -236,53 +301,6 @@ pub struct SecretHolders {
     pub resources: BTreeSet<ResourceId>,
     /// Whether a collect rule reads a secret.
     pub has_rule: bool,
-}
-
-impl Source {
-    /// The value of the key `language`.
-    pub fn language(&self) -> u32 {
-        self.dialect.language()
-    }
-
-    /// The files that the findings refer to.
-    pub fn sources(&self) -> &Arc<Sources> {
-        &self.sources
-    }
-
-    /// The paths of the roles, templates, age files and other files that belong to the site.
-    pub fn paths(&self) -> &BTreeSet<String> {
-        &self.paths
-    }
-
-    /// Whether [`Source::read`] would give this site again, for a graph file with this text.
-    pub fn is_current(&self, text: &str) -> bool {
-        self.sources.texts().next() == Some(text) && self.files.are_unchanged()
-    }
-
-    /// The facts that can change the result of this site. An unknown fact is `null`.
-    pub fn relevant_facts(&self, facts: &Facts) -> serde_json::Map<String, serde_json::Value> {
-        let value = |name| facts.values().get(name).map(Value::to_json).unwrap_or_default();
-        self.read_facts.iter().map(|name| ((*name).to_owned(), value(*name))).collect()
-    }
-
-    pub fn has_role(&self, name: &str) -> bool {
-        self.roles.iter().any(|role| role.name == name)
-    }
-
-    /// Whether the site has `confirm: true`.
-    pub fn confirms(&self) -> bool {
-        self.undo.confirms
-    }
-
-    /// See [`Files::editable_directories`].
-    pub fn editable_directories(&self) -> Vec<String> {
-        self.files.editable_directories()
-    }
-
-    /// The host names and patterns of each group.
-    pub fn groups(&self) -> impl Iterator<Item = (&str, &[String])> {
-        self.groups.iter().map(|(name, group)| (name.as_str(), group.patterns.as_slice()))
-    }
 }
 
 #[cfg(test)]

@@ -1,18 +1,98 @@
 //! The declarations that apply to one host, each with its result.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::Source;
 use super::declaration::Declaration;
-use super::evaluate::Names;
-use super::expanded::Expanded;
+use super::evaluate::{Names, Scope};
+use super::expanded::{Expanded, Made};
 use super::values::HostValues;
+use super::{OUTPUT, Source};
 use quorate_base::diag::Diagnostic;
-use quorate_template::Work;
+use quorate_base::ident::ResourceId;
+use quorate_engine::graph::PackageOrder;
+use quorate_template::{Dialect, Work};
+
+impl Walk<'_> {
+    /// The names that the templates of a frame can read.
+    pub(super) fn scope(&self, frame: usize) -> Scope<'_> {
+        let Frame { params, outputs, role, .. } = &self.frames[frame];
+        Scope {
+            role: &self.source.roles[*role].name,
+            params,
+            outputs,
+            ..self.values.scope(self.source)
+        }
+    }
+
+    /// The roles that the site uses directly. The name of a use is left out, because a template
+    /// can put a secret into it.
+    pub(super) fn outer_roles(&self) -> Vec<String> {
+        let mut names = Vec::new();
+        let mut seen = BTreeSet::new();
+        for frame in &self.frames {
+            let name = &self.source.roles[frame.role].name;
+            if matches!(frame.parent, Some(Parent { frame: 0, .. })) && seen.insert(name) {
+                names.push(name.clone());
+            }
+        }
+        names
+    }
+
+    /// The name of a use, as `role:` writes it. Empty for the site.
+    pub(super) fn path(&self, frame: usize) -> String {
+        let Frame { role, name, .. } = &self.frames[frame];
+        let role = &self.source.roles[*role].name;
+        if role == name { role.clone() } else { format!("{role}/{name}") }
+    }
+
+    /// The ID of a resource in the graph. The name of an output starts with its role.
+    pub(super) fn qualified(&self, frame: usize, id: &ResourceId) -> ResourceId {
+        let outputs = &self.source.roles[self.frames[frame].role].outputs;
+        if frame > 0 && id.kind() == OUTPUT && outputs.contains(id.name()) {
+            return ResourceId::new(OUTPUT, format!("{}/{}", self.output_prefix(frame), id.name()));
+        }
+        id.clone()
+    }
+
+    /// The start of the names of a frame's outputs. Parameters can make uses with the same name
+    /// differ, so a role with parameters also names the uses around it.
+    pub(super) fn output_prefix(&self, frame: usize) -> String {
+        let Frame { role, parent, .. } = &self.frames[frame];
+        match parent {
+            Some(Parent { frame: outer @ 1.., .. })
+                if !self.source.roles[*role].params.is_empty() =>
+            {
+                format!("{}/{}", self.output_prefix(*outer), self.path(frame))
+            }
+            _ => self.path(frame),
+        }
+    }
+
+    /// The written order counts from language 3 on, and only in YAML.
+    pub(super) fn package_order(&self) -> PackageOrder {
+        let mut order = PackageOrder::default();
+        if self.source.dialect != Dialect::Site3 {
+            return order;
+        }
+
+        let mut files: BTreeMap<usize, Vec<&ResourceId>> = BTreeMap::new();
+        for placed in self.placed.iter().filter(|placed| placed.declaration.script().is_none()) {
+            let written = files.entry(placed.frame).or_default();
+            for item in placed.expanded.items.iter() {
+                if let Made::Resource(spec) = &item.made {
+                    written.push(&spec.id);
+                }
+            }
+        }
+        files.into_values().for_each(|written| order.add_file(written.into_iter()));
+        order
+    }
+}
 
 /// Adds the places at which the roles around a finding are used.
 pub(super) fn with_uses(walk: &Walk<'_>, mut frame: usize, mut found: Diagnostic) -> Diagnostic {
-    while let Some((outer, placed)) = walk.frames[frame].parent {
+    while let Some(Parent { frame: outer, placed }) = walk.frames[frame].parent {
         let label = format!("role {} is used here", walk.path(frame));
         found.related.push((walk.placed[placed].declaration.span, label));
         frame = outer;
@@ -25,10 +105,19 @@ pub(super) struct Frame {
     pub(super) role: usize,
     /// The name of the use.
     pub(super) name: String,
-    /// The frame that contains the use, and the index of its declaration in [`Walk::placed`].
-    pub(super) parent: Option<(usize, usize)>,
+    /// `None` for the site.
+    pub(super) parent: Option<Parent>,
     pub(super) params: Names,
     pub(super) outputs: Names,
+}
+
+/// Where a role is used.
+#[derive(Clone, Copy)]
+pub(super) struct Parent {
+    /// The frame that contains the use.
+    pub(super) frame: usize,
+    /// The index of the use's declaration in [`Walk::placed`].
+    pub(super) placed: usize,
 }
 
 /// A declaration that applies to the host, with its result.

@@ -253,7 +253,7 @@ impl Reader<'_> {
 
     /// Compiles the file that `template` names.
     fn template_file(&mut self, value: &Node, purpose: &Purpose) -> Form {
-        let path = (!value.is_null()).then(|| self.path("template", value)).flatten();
+        let path = (!value.is_null()).then(|| self.read_path("template", value)).flatten();
         let path = path.map(|path| self.in_templates(&path).unwrap_or(path));
         let Some((file, path)) = path.and_then(|path| Some((self.load(&path, value.span)?, path)))
         else {
@@ -458,7 +458,7 @@ impl Reader<'_> {
         let class = entries.iter().find(|entry| &*entry.key.text == PUPPET);
         let role = match class {
             Some(class) => self.role_of_class(&text, &class.value)?,
-            None => self.role(&text, name.span)?,
+            None => self.read_role(&text, name.span)?,
         };
         let params: BTreeSet<String> = self.roles[role].params.keys().cloned().collect();
         Some(self.declaration(What::Use(role), name.span, entries, |it| {

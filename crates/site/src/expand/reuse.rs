@@ -181,7 +181,7 @@ impl Source {
             last_role: None,
         });
 
-        let site = reader.graph_file(name, text, Roles::Used);
+        let site = reader.read_graph_file(name, text, Roles::Used);
         *compiled = reader.reuse.take().map(|reuse| reuse.new).unwrap_or_default();
         reader.finish(site, files)
     }

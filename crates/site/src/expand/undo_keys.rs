@@ -1,5 +1,5 @@
-//! Reads the keys `gone`, `rollback`, `forget`, `undocmd` and `confirm`, and resolves them for a
-//! host.
+//! Reads the keys `gone`, `rollback`, `forget`, `undocmd` and `confirm`. [`super::undo_policy`]
+//! resolves them for a host.
 
 use super::declaration::Declaration;
 use super::form::node;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::expanded::Made;
 use super::limits::RULES_MAX;
-use super::placed::Walk;
+use super::placed::{Parent, Walk};
 use super::resource::is_hidden;
 use super::rule_names::{is_named, is_same_rule, rule_name};
 use quorate_base::spec::rule::Gone;
@@ -36,13 +36,17 @@ pub(super) fn policy(walk: &Walk<'_>) -> UndoPolicy {
 
     let mut frames: Vec<(UndoWhen, Arc<[String]>)> = Vec::new();
     for frame in &walk.frames {
-        frames.push(frame.parent.map_or((default, Arc::default()), |(outer, placed)| {
-            let role = &walk.source.roles[frame.role];
-            let (around, roles) = &frames[outer];
-            let own = [format!("role:{}", role.name), format!("role:{}/{}", role.name, frame.name)];
-            let when = walk.placed[placed].declaration.gone.or(role.gone).unwrap_or(*around);
-            (when, roles.iter().cloned().chain(own).collect())
-        }));
+        frames.push(frame.parent.map_or(
+            (default, Arc::default()),
+            |Parent { frame: outer, placed }| {
+                let role = &walk.source.roles[frame.role];
+                let (around, roles) = &frames[outer];
+                let own =
+                    [format!("role:{}", role.name), format!("role:{}/{}", role.name, frame.name)];
+                let when = walk.placed[placed].declaration.gone.or(role.gone).unwrap_or(*around);
+                (when, roles.iter().cloned().chain(own).collect())
+            },
+        ));
     }
 
     policy.resources.reserve(walk.placed.len());

@@ -104,7 +104,7 @@ impl Reader<'_> {
         let has_own_file = matches!(part.data, Data::Scalar { .. });
         let (mut root, mut findings) = (Some(part.clone()), Vec::new());
         if has_own_file {
-            let path = self.path(key, part)?;
+            let path = self.read_path(key, part)?;
             let file = self.load(&path, part.span)?;
             if self.sources.locate(file).1.starts_with("$ANSIBLE_VAULT;") {
                 let message = format!("{path} is encrypted with Ansible's vault");
@@ -277,8 +277,8 @@ impl Reader<'_> {
     }
 
     fn secret(&mut self, key: &Key, value: &Node) -> Option<Secret> {
-        let path = self.path("secrets", value)?;
-        let encrypted = self.bytes(&path, value.span)?;
+        let path = self.read_path("secrets", value)?;
+        let encrypted = self.read_bytes(&path, value.span)?;
         let starts = [&b"age-encryption.org/"[..], b"-----BEGIN AGE ENCRYPTED FILE-----"];
         if !starts.iter().any(|start| encrypted.trim_ascii_start().starts_with(start)) {
             let found = Diagnostic::error(value.span, format!("{path} is not encrypted with age"));

@@ -5,8 +5,9 @@
 
 use std::collections::BTreeMap;
 
+use super::paths::inside;
 use super::syntax::{BlockId, Body, File, Import, Statement, Tree};
-use super::{LEVELS_MAX, functions, inside, parse};
+use super::{LEVELS_MAX, functions, parse};
 use crate::yaml::findings::Findings;
 use quorate_base::diag::{Diagnostic, Span, suggest};
 

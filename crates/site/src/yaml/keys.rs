@@ -16,6 +16,7 @@ pub(crate) const META_KEYS: [&str; 12] = [
     "timeout",
 ];
 
+/// The keys that a resource's `export` map accepts.
 pub(crate) const EXPORT_KEYS: [&str; 13] = [
     "to", "channel", "as", "labels", "set", "only", "seal", "lifetime", "when", "while", "service",
     "drain", "linger",

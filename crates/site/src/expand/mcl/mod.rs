@@ -25,6 +25,7 @@ pub use self::uses::{Answers, Mode, Queries};
 use super::declaration::{Body, Declaration, What};
 use super::files::Files;
 use super::form::{Form, Shape, hash};
+use super::read::SiteHeader;
 use super::reader::{Reader, find};
 use super::role::Role;
 use super::values::{Definition, Variable};
@@ -48,7 +49,9 @@ impl Source {
         reader.dialect = Dialect::Site3;
         let main = main.map_or_else(|| reader.metadata("").main, str::to_owned);
         reader.roles[0] = Arc::new(reader.mcl_role(Role::default(), &main)?);
-        Ok(reader.finish(Some((name.to_owned(), BTreeMap::new(), Vec::new())), files.clone()))
+        let header =
+            SiteHeader { name: name.to_owned(), variables: BTreeMap::new(), overrides: Vec::new() };
+        Ok(reader.finish(Some(header), files.clone()))
     }
 
     fn scripts(&self) -> impl Iterator<Item = &Script> {

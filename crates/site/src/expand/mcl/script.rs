@@ -67,7 +67,7 @@ impl Script {
     }
 }
 
-/// See [`World::file`].
+/// See [`crate::mcl::World::file`].
 pub(super) type FileText = Option<Result<Value, &'static str>>;
 
 pub(super) fn file_text(files: &dyn Files, path: &str) -> FileText {

@@ -8,7 +8,7 @@ use super::items::{self, Built, Kept};
 use super::script::Script;
 use super::world::{HostWorld, Seen};
 use crate::expand::expanded::{self, Expanded, Item, Made};
-use crate::expand::fill::Context;
+use crate::expand::filler::Context;
 use crate::expand::resource;
 use crate::mcl::{Answer, Query};
 use quorate_base::diag::{Diagnostic, Sources, Span};

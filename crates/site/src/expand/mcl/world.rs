@@ -8,7 +8,7 @@ use super::script::{FileText, Script, file_text, read_of};
 use super::{Answers, Queries};
 use crate::expand::classes;
 use crate::expand::evaluate::{self, Note, Taint};
-use crate::expand::fill::Context;
+use crate::expand::filler::Context;
 use crate::mcl::{Answer, Fault, Input, Origin, Origins, Query, Type, Value, World};
 use quorate_base::diag::{Diagnostic, Span};
 use quorate_base::ident::ResourceId;

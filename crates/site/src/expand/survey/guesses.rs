@@ -107,7 +107,7 @@ impl<'w> Guesses<'w> {
     fn decide_use(&self, placed: &Placed<'w>) -> bool {
         let outer = self.walk.frames[placed.frame].parent;
         self.is_open(placed.declaration.selector.as_ref())
-            || outer.is_some_and(|(_, at)| self.decide_structure(&self.walk.placed[at]))
+            || outer.is_some_and(|parent| self.decide_structure(&self.walk.placed[parent.placed]))
     }
 
     /// Judges a finding about a single declaration.

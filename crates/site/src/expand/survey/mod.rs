@@ -16,8 +16,7 @@ use serde_json::json;
 
 use self::guesses::{Evidence, Guesses};
 use self::hosts::{ImaginedHost, Origin};
-use super::placed::Walk;
-use super::placed::with_uses;
+use super::placed::{Walk, with_uses};
 use super::{Host, Memo, Source, assertions};
 use quorate_base::diag::{Diagnostic, Severity, Span};
 use quorate_base::facts::Facts;

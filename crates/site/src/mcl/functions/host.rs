@@ -2,7 +2,7 @@
 
 use super::{Call, Row};
 use crate::mcl::fault::{Cause, Fault, Outcome};
-use crate::mcl::inside;
+use crate::mcl::paths::inside;
 use crate::mcl::syntax::Type;
 use crate::mcl::value::Value;
 use crate::mcl::world::{Input, Query};

@@ -3,8 +3,7 @@
 use std::net::IpAddr;
 
 use super::{Call, Row};
-use crate::mcl::fault::nonzero;
-use crate::mcl::fault::{Fault, Outcome};
+use crate::mcl::fault::{Fault, Outcome, nonzero};
 use crate::mcl::value::{Data, Value};
 
 pub(super) const ROWS: &[Row] = &[

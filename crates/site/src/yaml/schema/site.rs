@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::{nullable, object, reference, schema};
 use crate::yaml::habits::ansible_states;
-use crate::yaml::keys::CONTROL_KEYS;
+use crate::yaml::keys::{ASSERTION_KEYS, CONTROL_KEYS};
 use quorate_kinds::builtin;
 
 /// Returns the JSON Schema for any graph file. An editor offers the keys of a site, but a file
@@ -107,7 +107,7 @@ fn extend_definitions(defs: &mut Value) {
     defs["template"] = json!({"type": "string", "pattern": "\\{[{%#]"});
     defs["names"] = json!({"anyOf": [{"$ref": "#/$defs/name"}, {"$ref": "#/$defs/texts"}]});
     defs["values"] = json!({"type": ["object", "string", "array", "null"]});
-    defs["assertion"] = object(&crate::yaml::keys::ASSERTION_KEYS, assertion_key, &["that"]);
+    defs["assertion"] = object(&ASSERTION_KEYS, assertion_key, &["that"]);
     defs["override"] = object(&["hosts", "if", "set", "add", "secrets"], override_key, &[]);
     defs["where"]["properties"]["host_groups"] =
         reference("names", "the exporting host must be in all of these groups");

@@ -1,0 +1,148 @@
+//! Expands a compiled site for one host: walks through its roles, checks its assertions, assembles
+//! its program, and adds the warnings about the host as a whole.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::expanded::Made;
+use super::form::hash;
+use super::links::rule_id;
+use super::memo::Memo;
+use super::placed::{Placed, Walk};
+use super::{Expansion, Host, Secret, SecretHolders, Source, assertions};
+use quorate_base::diag::{self, Diagnostic};
+use quorate_base::ident::ResourceId;
+use quorate_base::secrets::age::SecretFlaw;
+
+impl Source {
+    /// Expands the site for one host.
+    pub fn for_host(&self, host: Host<'_>, memo: &mut Memo) -> Expansion {
+        let mut expansion = self.expand_once(host, memo);
+        memo.forget_inherited();
+
+        if host.private.is_some() {
+            // The new result of an mcl role can break the whole program, as with a cycle. The host
+            // then rejects that result, and tries again.
+            while expansion.program.is_none() && memo.mcl.reject(&expansion.findings) {
+                expansion = self.expand_once(host, memo);
+            }
+            memo.mcl.settle(expansion.program.is_some());
+        }
+        expansion
+    }
+
+    fn expand_once(&self, host: Host<'_>, memo: &mut Memo) -> Expansion {
+        let walk = match self.walk(host, memo) {
+            Ok(walk) => walk,
+            Err(error) => return Expansion { findings: vec![error], ..Expansion::default() },
+        };
+        memo.roles = walk.outer_roles();
+        memo.groups = walk.values.groups.iter().map(|group| (*group).to_owned()).collect();
+
+        let failures = assertions::failures(&walk);
+        if !failures.is_empty() {
+            return Expansion { findings: failures, ..Expansion::default() };
+        }
+
+        let mut expansion = memo.assemble(&walk, host);
+        let awaits_answers = host.private.is_some() && !memo.mcl.awaited().is_empty();
+        if !awaits_answers && !expansion.findings.iter().any(Diagnostic::is_error) {
+            expansion.findings.extend(host_warnings(&walk));
+            expansion.findings.extend(self.flawed_secrets(&walk, host));
+        }
+        expansion.findings.extend_from_slice(&walk.work.warnings);
+        self.drop_repeated_warnings(&mut expansion.findings);
+        diag::sort(&mut expansion.findings);
+
+        add_secret_holders(&walk, &mut expansion.secret_holders);
+        expansion
+    }
+
+    /// The findings about the content of the secrets that this host receives.
+    fn flawed_secrets(&self, walk: &Walk<'_>, host: Host<'_>) -> Vec<Diagnostic> {
+        let received = walk.values.secrets();
+        let flaw_of = |secret: &Secret| match host.private {
+            _ if !received.contains(&secret) => None,
+            Some(private) => SecretFlaw::of(private.secrets.get(&secret.path)?.as_ref().ok()?),
+            None => SecretFlaw::of_encrypted(&secret.encrypted),
+        };
+        self.secret_mistakes(&flaw_of)
+    }
+
+    /// Drops duplicate warnings, and those that [`Source::read`] has already reported.
+    fn drop_repeated_warnings(&self, findings: &mut Vec<Diagnostic>) {
+        let key = |finding: &Diagnostic| (finding.span.start, finding.message.clone());
+        let mut seen: BTreeSet<_> = self.warnings.iter().map(key).collect();
+        findings.retain(|finding| finding.is_error() || seen.insert(key(finding)));
+    }
+
+    /// Identifies the code that makes each resource of a host: its declaration, the branches of
+    /// its templates, and the overrides of its variables. Hosts with the same signature try the
+    /// same change, even if their names and addresses make the fields differ.
+    pub fn signatures(&self, host: Host<'_>, memo: &mut Memo) -> BTreeMap<ResourceId, u64> {
+        let Ok(walk) = self.walk(host, memo) else { return BTreeMap::new() };
+        let mut signatures = BTreeMap::new();
+        for Placed { declaration, frame, expanded, .. } in &walk.placed {
+            let reads = declaration.inputs().iter().filter(|read| read.root == "vars");
+            let variables = reads.flat_map(|read| &read.keys);
+            let changes = variables.filter_map(|name| walk.values.changes.get(name.as_str()));
+            let changes: Vec<usize> =
+                changes.flatten().map(|applied| applied.change.span.start).collect();
+            let signature = hash(&(declaration.span.start, expanded.trail, changes));
+
+            signatures.extend(expanded.items.iter().filter_map(|item| match &item.made {
+                // A whole mcl program is one declaration, so the place of the resource counts too.
+                Made::Resource(spec) if declaration.script().is_some() => {
+                    Some((spec.id.clone(), hash(&(signature, spec.span.start))))
+                }
+                Made::Resource(spec) => Some((walk.qualified(*frame, &spec.id), signature)),
+                Made::Rule(rule) => Some((rule.gather.as_ref()?.id.clone(), signature)),
+                _ => None,
+            }));
+        }
+        signatures
+    }
+}
+
+/// Warns about the secrets that the host does not use, and about a host without a role.
+fn host_warnings(walk: &Walk<'_>) -> Vec<Diagnostic> {
+    let mut warnings = Vec::new();
+    for secret in walk.values.secrets() {
+        let name = &secret.variable;
+        if !walk.placed.iter().any(|placed| placed.expanded.secrets.contains(name)) {
+            let message = format!("this host receives the secret {name} but does not use it");
+            let help = "select fewer hosts in this override";
+            warnings.push(Diagnostic::warning(secret.span, message).with_help(help));
+        }
+    }
+
+    let site = &walk.source.roles[0];
+    let first_use = site.declarations.iter().find(|declaration| declaration.role().is_some());
+    let has_role = walk.placed.iter().any(|placed| !placed.frames.is_empty());
+    if let Some(first_use) = first_use
+        && !has_role
+    {
+        let warning = Diagnostic::warning(first_use.span, "this host gets no role");
+        warnings.push(warning.with_help("add the host to a group, or give it a label"));
+    }
+    warnings
+}
+
+/// Records which resources and rules contain a secret.
+fn add_secret_holders(walk: &Walk<'_>, holders: &mut SecretHolders) {
+    for Placed { expanded, .. } in &walk.placed {
+        if expanded.secrets.is_empty() {
+            continue;
+        }
+        let holds_secret =
+            |id: &ResourceId| expanded.holders.as_ref().is_none_or(|ids| ids.contains(id));
+        for item in expanded.items.iter() {
+            match &item.made {
+                Made::Resource(spec) if holds_secret(&spec.id) => {
+                    holders.resources.insert(spec.id.clone());
+                }
+                Made::Rule(rule) => holders.has_rule |= holds_secret(&rule_id(&rule.id)),
+                _ => {}
+            }
+        }
+    }
+}
