@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use zeroize::Zeroizing;
 
 use super::etcd::rpc::{Member, Rpc};
-use super::requests::READ;
+use super::topology::READ;
 use super::{Context, now_seconds, topology};
 use crate::etcd_store::{Access, Endpoints, EtcdStore, Exported};
 use crate::leader::{decide, eligible};

@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use crate::address::{PEER_PORT, Url};
 use crate::etcd_store::Access;
 use crate::member_id::parse_id;
-use crate::runtime::tls;
+use crate::runtime::tls::handshake;
 use crate::topology::Member;
 use quorate_base::task;
 
@@ -63,7 +63,7 @@ async fn ask(url: &str, access: &Access) -> Option<(u64, Vec<Member>)> {
     let url = Url::parse("", url, PEER_PORT).ok()?;
     let stream = TcpStream::connect((url.host.as_str(), url.port)).await.ok()?;
     match url.tls {
-        true => listed(tls::open(stream, &url, access).await?, &url.host).await,
+        true => listed(handshake::open(stream, &url, access).await?, &url.host).await,
         false => listed(stream, &url.host).await,
     }
 }

@@ -18,11 +18,10 @@ use super::rpc::Rpc;
 use crate::address::Url;
 use crate::etcd::users::{self, AuthRecord, ROOT, Right, SHARED, Slot};
 use crate::etcd_store::{Access, Cause, ChannelOptions, RequestError};
-use crate::records::keys::{self, PerHost};
-use crate::runtime::requests::{Operator, expel};
-use crate::runtime::{Context, now_seconds};
+use crate::records::keys;
+use crate::runtime::{Context, now_seconds, revocation};
 use crate::tls::names;
-use quorate_base::store::{Op, Store, StoreError, Txn};
+use quorate_base::store::{Op, Store, Txn};
 
 /// How long a request to etcd may take.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -44,157 +43,10 @@ pub struct AuthView {
 }
 
 /// Returns `Ok` if the request succeeded, or if etcd was already in the requested state.
-fn done<T>(answer: Result<T, Error>) -> Result<(), String> {
+pub(in crate::runtime) fn done<T>(answer: Result<T, Error>) -> Result<(), String> {
     match answer.map_err(RequestError::from) {
         Err(error) if error.cause != Cause::AlreadyDone => Err(error.message),
         _ => Ok(()),
-    }
-}
-
-impl Operator {
-    /// Whether authentication is enabled. Finds out by sending a request that only `root` may make.
-    pub async fn is_asked(&self) -> Result<bool, String> {
-        let agent = self.agent.upgrade().ok_or("the agent is stopping")?;
-        asks(&agent).await
-    }
-
-    /// Returns the state of authentication.
-    pub async fn auth_view(&self) -> Result<AuthView, String> {
-        let agent = self.agent.upgrade().ok_or("the agent is stopping")?;
-        let obstacle = obstacle(&agent);
-        let users = match obstacle {
-            None => {
-                let listed = client(&agent).await?.user_list().await;
-                listed.map(|list| list.users().to_vec()).unwrap_or_default()
-            }
-            Some(_) => Vec::new(),
-        };
-        let (on, record) = (asks(&agent).await?, record(&agent).await?);
-        Ok(AuthView { on, record, users, obstacle })
-    }
-
-    /// Creates users for these hosts, grants their rights and enables authentication. Returns the
-    /// paths of the operator's certificate and key.
-    pub async fn auth_enable(
-        &self,
-        hosts: &Grants,
-        channels: BTreeSet<String>,
-    ) -> Result<[std::path::PathBuf; 2], String> {
-        let agent = self.agent.upgrade().ok_or("the agent is stopping")?;
-        permitted(&agent)?;
-        if hosts.contains_key(ROOT) {
-            return Err(format!(
-                "a host is named `{ROOT}`, which etcd reserves; rename the host first"
-            ));
-        }
-        let mut client = client(&agent).await?;
-        add_root(&mut client).await?;
-        share(&mut client).await?;
-        for (host, slots) in hosts {
-            admit(&mut client, host, Some(slots)).await?;
-        }
-        for outsider in outsiders(&agent).await? {
-            admit(&mut client, &outsider, None).await?;
-        }
-        let files = agent.tls.save_operator().map_err(|why| why.to_string())?;
-        let enabled = client.auth_enable().await;
-        enabled.map_err(|why| why.to_string())?;
-        tracing::warn!("etcd authentication enabled");
-        tell(&agent, true, channels).await?;
-        Ok(files)
-    }
-
-    /// Returns the names of the deployers whose certificate is not revoked.
-    pub async fn deployers(&self) -> Result<Vec<String>, String> {
-        let all = self.outsiders().await?;
-        Ok(all.iter().filter_map(|name| names::of_deployer(name)).map(str::to_owned).collect())
-    }
-
-    /// Returns the deployers and the readers, each with the prefix of its kind.
-    pub async fn outsiders(&self) -> Result<Vec<String>, String> {
-        outsiders(&*self.agent.upgrade().ok_or("the agent is stopping")?).await
-    }
-
-    /// Gives each host exactly the rights that `hosts` lists for it.
-    pub async fn auth_grant(&self, hosts: &Grants) -> Result<(), String> {
-        let agent = self.agent.upgrade().ok_or("the agent is stopping")?;
-        permitted(&agent)?;
-        let mut client = client(&agent).await?;
-        share(&mut client).await?;
-        for (host, slots) in hosts {
-            admit(&mut client, host, Some(slots)).await?;
-        }
-        // An older version may have given the deployers fewer rights.
-        if client.role_get(users::DEPLOYER).await.is_ok() {
-            set(&mut client, users::DEPLOYER, &users::deployer()).await?;
-        }
-        Ok(())
-    }
-
-    /// Removes all rights from decommissioned hosts.
-    pub async fn auth_remove(&self, hosts: &BTreeSet<String>) -> Result<(), String> {
-        let agent = self.agent.upgrade().ok_or("the agent is stopping")?;
-        permitted(&agent)?;
-        let mut client = client(&agent).await?;
-        for host in hosts {
-            done(client.user_delete(host.as_str()).await)?;
-        }
-        Ok(())
-    }
-
-    /// Recreates the etcd user of a host that was decommissioned. Does nothing if authentication is
-    /// disabled.
-    pub async fn auth_readmit(&self, host: &str) -> Result<(), String> {
-        let agent = self.agent.upgrade().ok_or("the agent is stopping")?;
-        match record(&agent).await? {
-            Some(record) if record.on => expect(&agent, host).await,
-            _ => Ok(()),
-        }
-    }
-
-    /// Disables authentication. Users and roles stay as they are. Readers are revoked, because
-    /// nothing would keep them from writing.
-    pub async fn auth_disable(&self) -> Result<(), String> {
-        let agent = self.agent.upgrade().ok_or("the agent is stopping")?;
-        permitted(&agent)?;
-        expel::end_tokens(&agent, |token| token.reader).await?;
-        for name in outsiders(&agent).await?.iter().filter(|it| names::of_reader(it).is_some()) {
-            expel::revoke(&agent, name).await?;
-        }
-        let was_on = record(&agent).await?.is_some_and(|record| record.on);
-        tell(&agent, false, BTreeSet::new()).await?;
-        let mut client = client(&agent).await?;
-        client.auth_disable().await.map(drop).map_err(|why| why.to_string())?;
-        if was_on {
-            tracing::warn!("etcd authentication disabled");
-        }
-        Ok(())
-    }
-
-    /// Whether this host may manage etcd's users and their permissions. That requires the CA's key.
-    pub fn may_grant(&self) -> bool {
-        self.agent.upgrade().is_some_and(|agent| obstacle(&agent).is_none())
-    }
-
-    /// Returns all hosts that are etcd members or have a running agent.
-    pub async fn hosts(&self) -> Result<BTreeSet<String>, String> {
-        self.read_hosts().await.map_err(|why| why.to_string())
-    }
-
-    /// Like [`Self::hosts`], but returns the store's own error.
-    pub async fn read_hosts(&self) -> Result<BTreeSet<String>, StoreError> {
-        let stopping = || StoreError::Unavailable("the agent is stopping".to_owned());
-        let agent = self.agent.upgrade().ok_or_else(stopping)?;
-        let mut hosts = BTreeSet::new();
-        for of in [PerHost::Host, PerHost::Volunteer, PerHost::Nominate] {
-            let found = agent.store.range(&of.all()).await?;
-            hosts.extend(found.entries.iter().filter_map(|entry| of.host(&entry.key)));
-        }
-        if let Some((_, members)) = agent.rpc.members(&agent.own_url).await {
-            let names = members.iter().map(|one| crate::etcd::flags::host_of(&one.name));
-            hosts.extend(names.filter(|name| !name.is_empty()).map(str::to_owned));
-        }
-        Ok(hosts)
     }
 }
 
@@ -247,7 +99,7 @@ pub(in crate::runtime) async fn would_weaken(
     })
 }
 
-fn obstacle(agent: &Context) -> Option<String> {
+pub(in crate::runtime) fn obstacle(agent: &Context) -> Option<String> {
     if !agent.tls.by_authority() {
         return Some(
             "this cluster has no CA of its own; a cluster has one only if it was created with \
@@ -265,20 +117,24 @@ fn obstacle(agent: &Context) -> Option<String> {
     }
 }
 
-fn permitted(agent: &Context) -> Result<(), String> {
+pub(in crate::runtime) fn permitted(agent: &Context) -> Result<(), String> {
     obstacle(agent).map_or(Ok(()), Err)
 }
 
-async fn client(agent: &Context) -> Result<Client, String> {
+pub(in crate::runtime) async fn client(agent: &Context) -> Result<Client, String> {
     agent.rpc.client(&agent.own_url).await.ok_or_else(|| "this host's etcd does not answer".into())
 }
 
-async fn record(agent: &Context) -> Result<Option<AuthRecord>, String> {
+pub(in crate::runtime) async fn record(agent: &Context) -> Result<Option<AuthRecord>, String> {
     let entry = agent.store.get(&users::key()).await.map_err(|why| why.to_string())?;
     Ok(entry.and_then(|entry| keys::read(&entry.value)))
 }
 
-async fn tell(agent: &Context, on: bool, channels: BTreeSet<String>) -> Result<(), String> {
+pub(in crate::runtime) async fn tell(
+    agent: &Context,
+    on: bool,
+    channels: BTreeSet<String>,
+) -> Result<(), String> {
     let record = AuthRecord::new(on, &agent.host, now_seconds(), channels);
     let put = Op::Put { key: users::key(), value: keys::write(&record), lease: None };
     let txn = Txn { when: Vec::new(), then: vec![put] };
@@ -287,7 +143,7 @@ async fn tell(agent: &Context, on: bool, channels: BTreeSet<String>) -> Result<(
 
 /// Whether authentication is enabled. The function connects with this host's ordinary certificate,
 /// and sends a request that is reserved for `root`. A denial means that authentication is enabled.
-async fn asks(agent: &Context) -> Result<bool, String> {
+pub(in crate::runtime) async fn asks(agent: &Context) -> Result<bool, String> {
     let Some((authority, own)) = agent.tls.shown() else { return Ok(false) };
     let access: Arc<Access> = Access::new(None);
     access.set_tls(&authority, Some((own.0.as_str(), own.1.expose())));
@@ -316,7 +172,7 @@ async fn asks(agent: &Context) -> Result<bool, String> {
 
 /// Lists the deployers and readers that have a certificate which is not revoked.
 pub(in crate::runtime) async fn outsiders(agent: &Context) -> Result<Vec<String>, String> {
-    Ok(expel::logins(agent).await?.deployers().into_iter().collect())
+    Ok(revocation::logins(agent).await?.deployers().into_iter().collect())
 }
 
 /// Brings the users of a restored etcd up to date: adds those in `admitted`, and removes those in
@@ -338,13 +194,13 @@ pub(in crate::runtime) async fn restore(
     if enable { done(client.auth_enable().await) } else { Ok(()) }
 }
 
-async fn add_root(client: &mut Client) -> Result<(), String> {
+pub(in crate::runtime) async fn add_root(client: &mut Client) -> Result<(), String> {
     done(client.user_add(ROOT, "", Some(UserAddOptions::new().with_no_pwd())).await)?;
     done(client.user_grant_role(ROOT, ROOT).await)
 }
 
 /// Creates the etcd role that every host has, and sets the permissions of that role.
-async fn share(client: &mut Client) -> Result<(), String> {
+pub(in crate::runtime) async fn share(client: &mut Client) -> Result<(), String> {
     done(client.role_add(SHARED).await)?;
     set(client, SHARED, &users::shared()).await
 }
@@ -352,7 +208,7 @@ async fn share(client: &mut Client) -> Result<(), String> {
 /// Creates the etcd user of a host if it is missing, and sets the user's rights. `slots` lists the
 /// resource kinds that the host may export. If `slots` is `None`, an existing user keeps all its
 /// rights.
-async fn admit(
+pub(in crate::runtime) async fn admit(
     client: &mut Client,
     host: &str,
     slots: Option<&BTreeSet<Slot>>,
@@ -392,7 +248,11 @@ async fn rights(client: &mut Client, role: &str) -> Result<BTreeSet<Right>, Stri
     Ok(answer.permissions().iter().map(right).collect())
 }
 
-async fn set(client: &mut Client, role: &str, wanted: &BTreeSet<Right>) -> Result<(), String> {
+pub(in crate::runtime) async fn set(
+    client: &mut Client,
+    role: &str,
+    wanted: &BTreeSet<Right>,
+) -> Result<(), String> {
     let has = rights(client, role).await?;
     let (grant, revoke) = users::change(&has, wanted);
     for one in revoke {

@@ -8,20 +8,21 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::etcd::snapshots;
+use super::status_report::{may_admit_reader, records, status};
 use super::tls::{self, mint_like};
-use super::{Context, now_seconds, store_access, topology};
+use super::{Context, store_access, topology};
 use crate::Role;
 use crate::etcd::snapshot::ASKED;
 use crate::leader::explanation::Explanation;
 use crate::records::keys;
-use crate::report::{self, Facts, Report};
+use crate::report;
 use crate::requests::permit::RequestContext;
 use crate::requests::{Answer, LoginTerms, Request};
 use crate::tls::succession::Step;
 use crate::tls::token::{NewToken, TokenRecord};
-use crate::topology::records::Records;
 use quorate_base::store::Store;
 
+mod auth;
 pub mod expel;
 mod members;
 mod recover;
@@ -30,9 +31,6 @@ mod size;
 /// The maximum number of concurrent requests. It is low because each request may query all members
 /// and the store.
 const AT_ONCE: usize = 4;
-/// The time limit for a read from the store. Without a quorum, a read can hang until this limit. A
-/// status report must still arrive quickly in that case, so the limit is short.
-pub(super) const READ: Duration = Duration::from_secs(2);
 /// How many times to try to read the controller's view of the cluster from the store. The attempts
 /// are [`PAUSE`] apart. After an election, the new controller needs a moment to write that view.
 const LOOKS: usize = 12;
@@ -149,12 +147,6 @@ async fn serve(agent: &Context, request: &Request) -> Served {
     }
 }
 
-/// Reads the cluster records that are needed to answer a request. Returns `None` if the store does
-/// not answer in time.
-async fn records(agent: &Context) -> Option<Records> {
-    topology::records(&agent.store, &Records::for_requests(), READ).await.ok()
-}
-
 /// Reads the cluster's state, so that the caller can check whether a change is allowed. The
 /// controller publishes this state in the store, as an [`Explanation`].
 ///
@@ -190,37 +182,6 @@ async fn context(agent: &Context) -> Result<RequestContext, Answer> {
 fn silence(agent: &Context) -> String {
     let view = agent.status.borrow().cluster.clone().unwrap_or_default();
     crate::missing_voters(&view).unwrap_or_else(|| "the store does not answer".into())
-}
-
-/// `quorate cluster status`. The report leaves out data that cannot be read.
-async fn status(agent: &Context) -> Report {
-    let (records, members) = tokio::join!(records(agent), topology::member_statuses(agent));
-    let status = agent.status.borrow().clone();
-    report::assemble(&Facts {
-        now: now_seconds(),
-        host: &agent.host,
-        status: &status,
-        members: &members,
-        records: records.as_ref(),
-    })
-}
-
-/// Fails unless etcd would keep a reader from writing.
-pub(super) async fn may_admit_reader(agent: &Context) -> Result<(), String> {
-    let cluster = status(agent).await.cluster.filter(|cluster| cluster.protected.is_some());
-    if let Some(remark) = cluster.as_ref().and_then(|it| report::unknown_versions(&it.hosts)) {
-        return Err(format!(
-            "cannot tell whether a reader could write, because {remark}; try again when all \
-             members are up"
-        ));
-    }
-
-    let why = match cluster.map(|cluster| report::permission_warning(&cluster.hosts)) {
-        Some(None) => return Ok(()),
-        Some(Some(warning)) => warning,
-        None => "authentication is off; run `quorate cluster auth enable` first".to_owned(),
-    };
-    Err(format!("a reader could change everything: {why}"))
 }
 
 /// `quorate cluster explain`: returns the reasons that the controller last gave for its decisions.

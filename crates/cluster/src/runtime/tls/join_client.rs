@@ -109,7 +109,7 @@ async fn send(
 
 #[cfg(test)]
 mod tests {
-    use tokio::net::TcpSocket;
+    use tokio::net::{TcpSocket, TcpStream};
     use tokio::time::timeout;
     use tokio_rustls::rustls::RootCertStore;
 

@@ -26,7 +26,7 @@ use super::join_client::BODY_MAX;
 use super::{authority, config, ports};
 use crate::records::keys::{self, PerHost};
 use crate::runtime::etcd::users;
-use crate::runtime::{Context, now_seconds};
+use crate::runtime::{Context, now_seconds, status_report};
 use crate::tls::join::{self, Grant, JoinRefused, KeyGrant, KeyRequest};
 use crate::tls::lifetime::Validity;
 use crate::tls::token::{self, JoinRefusal, Judged, TokenRecord};
@@ -238,7 +238,7 @@ async fn certificate(agent: &Context, asker: &Asker, body: &[u8]) -> Result<Gran
         grant::is_member(agent, host, &wanted).await?;
     }
     if reader.is_some() {
-        crate::runtime::requests::may_admit_reader(agent).await.map_err(Denied::Unable)?;
+        status_report::may_admit_reader(agent).await.map_err(Denied::Unable)?;
     }
     if let Some(token) = &request.token {
         admit(agent, token, host, &wanted).await?;

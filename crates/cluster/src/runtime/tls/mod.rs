@@ -7,11 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use tokio::net::TcpStream;
 use tokio::sync::watch;
-use tokio_rustls::TlsConnector;
-use tokio_rustls::client::TlsStream;
-use tokio_rustls::rustls::pki_types::ServerName;
 
 use super::Context;
 use crate::address::{Addresses, Url};
@@ -27,6 +23,7 @@ mod config;
 pub(super) mod deployer;
 mod files;
 mod grant;
+pub(super) mod handshake;
 pub(super) mod host_certificate;
 mod join;
 mod join_client;
@@ -369,20 +366,6 @@ fn folder(state: &Path) -> PathBuf {
 /// certificate. The files may not exist.
 pub(super) fn given(state: &Path) -> Files {
     own_files(&folder(state))
-}
-
-/// Performs a TLS handshake over `stream` with the server at `url`, and presents this host's
-/// certificate. Returns `None` if the handshake fails.
-pub(super) async fn open(
-    stream: TcpStream,
-    url: &Url,
-    access: &Access,
-) -> Option<TlsStream<TcpStream>> {
-    let (authority, own) = access.host_credentials()?;
-    let own = own.map(|(cert, key)| (cert, Secret::from(key.as_str())));
-    let config = config::client(&Material { authority, own }).ok()?;
-    let name = ServerName::try_from(url.host.clone()).ok()?;
-    TlsConnector::from(Arc::new(config)).connect(name, stream).await.ok()
 }
 
 /// Issues a certificate for the etcd user `root`. Returns `None` if the state directory lacks the

@@ -11,8 +11,7 @@ use super::files::Material;
 use super::{AUTHORITY_CERT, Credentials, REPLACED, authority, authority_key, check, renewal};
 use crate::records::keys::{self, HostRecord, PerHost};
 use crate::runtime::etcd::users;
-use crate::runtime::requests::expel;
-use crate::runtime::{Context, now_seconds, topology};
+use crate::runtime::{Context, now_seconds, revocation, topology};
 use crate::tls::Secret;
 use crate::tls::lifetime::{AUTHORITY, Validity};
 use crate::tls::succession::{self, AuthorityRecord, CONFIRMED, Stage, Step, Trust, View};
@@ -292,10 +291,10 @@ pub(in crate::runtime) async fn step(agent: &Context, step: Step) -> Result<View
 /// Tokens end at every stage, because a holder of the old CA's key can create more until the last
 /// one. Deployers do not take part in a replacement, so their certificates end with the old CA.
 async fn lock_out(agent: &Context, stage: Stage) -> Result<(), String> {
-    expel::end_tokens(agent, |_| true).await?;
+    revocation::end_tokens(agent, |_| true).await?;
     if stage == Stage::Issue {
         for name in users::outsiders(agent).await? {
-            expel::revoke(agent, &name).await?;
+            revocation::revoke(agent, &name).await?;
         }
     }
     Ok(())

@@ -21,6 +21,9 @@ pub(super) mod status;
 
 /// No time limit. Only the timeout of the store client applies.
 pub(super) const UNLIMITED: Duration = Duration::MAX;
+/// The time limit for a read from the store. Without a quorum, a read can hang until this limit. A
+/// status report must still arrive quickly in that case, so the limit is short.
+pub(super) const READ: Duration = Duration::from_secs(2);
 
 /// A watch that starts at this revision reports only future changes.
 const NOW: i64 = 0;
