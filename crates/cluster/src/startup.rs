@@ -1,154 +1,82 @@
-//! A decision table for the first step of a starting agent. The agent never creates a cluster if
-//! its state directory already belongs to a cluster, or if seeds were given.
+//! Decides the first step of a starting agent, such as creating a cluster or restarting etcd.
+//!
+//! `runtime::start` gathers the [`StartFacts`] and calls [`decide`]. The resulting [`Start`] either
+//! stops the agent with an error, or is the first input of the state machine in
+//! [`crate::membership`].
+//!
+//! The *phase* says how far this host's membership had come when the agent last stopped. A *seed*
+//! is the client URL of a host through which this host joins. The agent never creates a cluster if
+//! it has seeds, or if its state directory already belongs to a cluster.
 
 use std::fmt;
 
-use super::state_folder::Phase;
+use crate::state_folder::Phase;
 
-/// The next step for a member that meets another cluster. The other server may only have been
+/// The advice for a member that meets another cluster. The other server may only have been
 /// reinstalled, so this must not advise a reset.
 pub(crate) const KEEP_THE_DATA: &str = "this host may have the last copy of its cluster's data: if \
     the quorum is lost, start the other voters, or run `quorate cluster recover --lost-quorum` \
     here; if you have restored the cluster, follow the output of the restore";
 
-/// The facts that determine the agent's first step.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct StartFacts {
-    /// The stage of this host's membership, as recorded in the state directory.
-    pub phase: Phase,
-    /// Whether the state directory has etcd data, and which etcd member wrote that data.
-    pub data: DataOwner,
-    /// The state directory belongs to a cluster.
-    pub knows_cluster: bool,
-    /// Whether `--seeds` contains at least one other host.
-    pub seeds: bool,
-    /// What the agent learned when it asked other hosts for the member list.
-    pub contact: Contact,
-    /// Whether this host can run etcd.
-    pub server: Server,
-}
+/// Chooses the first step of a starting agent.
+pub fn decide(facts: StartFacts) -> Start {
+    use Start::{Archive, DiskLost, FinishLeaving, Found, FoundAgain, Spawn};
 
-impl fmt::Display for StartFacts {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let phase = match self.phase {
-            Phase::None if self.knows_cluster => "was a client or a spare",
-            Phase::None => "belongs to no cluster yet",
-            Phase::Bootstrapping => "was creating a cluster",
-            Phase::Joining => "was joining",
-            Phase::Member => "was a member",
-            Phase::Leaving => "was leaving",
-        };
-        let data = match self.data {
-            DataOwner::None => "it has no etcd data",
-            DataOwner::Ours => "it has etcd data",
-            DataOwner::Foreign => "its etcd data has the wrong member ID",
-        };
-        let seeds = if self.seeds { "seeds are set" } else { "no seeds are set" };
-        let contact = match self.contact {
-            Contact::Silent => "no other host answers",
-            Contact::Foreign => "the hosts that answer are in another cluster",
-            Contact::Answers(Listed::Yes) => "the cluster lists this host as a member",
-            Contact::Answers(Listed::No) => "the cluster does not list this host as a member",
-        };
-        let server = match self.server {
-            Server::Etcd => "etcd is installed",
-            Server::Never => "--no-server is set",
-            Server::Nowhere => "no usable etcd is installed",
-        };
-        write!(f, "this host {phase}; {data}; {seeds}; {contact}; {server}")
+    match (facts.server, decide_as_if_etcd_can_run(facts)) {
+        (Server::Never, Found) => Start::RefuseNoSeeds,
+        (Server::Nowhere, Found | FoundAgain) => Start::RefuseNoEtcd,
+        // A host that cannot run etcd acts as a client. The host keeps any old etcd data, since
+        // someone may install etcd again.
+        (
+            Server::Never | Server::Nowhere,
+            FoundAgain | Spawn | Archive | DiskLost | FinishLeaving,
+        ) => Start::Seek,
+        (_, first_step) => first_step,
     }
 }
 
-/// Whether a host can run etcd.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Server {
-    /// The host has an etcd program.
-    Etcd,
-    /// `--no-server` forbids running etcd.
-    Never,
-    /// The host has no etcd program.
-    Nowhere,
-}
+fn decide_as_if_etcd_can_run(facts: StartFacts) -> Start {
+    use Contact::{Answers, Foreign, Silent};
 
-/// Whether the etcd data in a state directory was written by this host's member or by another
-/// member.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DataOwner {
-    /// The directory has no etcd data.
-    None,
-    /// The data belong to this member, as far as the agent can tell.
-    Ours,
-    /// The data belong to another member: somebody has replaced the directory.
-    Foreign,
-}
+    // etcd must never run on another member's data, so such data counts as missing.
+    let has_own_data = facts.data == DataOwner::Ours;
 
-impl DataOwner {
-    /// Describes what is wrong with the etcd data, for an error message. The caller must supply the
-    /// subject, because the text starts with a verb, as in "is missing".
-    pub fn found_instead(self) -> &'static str {
-        if self == DataOwner::Foreign { "belongs to another member" } else { "is missing" }
-    }
-}
+    match facts.phase {
+        Phase::None if facts.data != DataOwner::None => Start::RefuseData,
+        Phase::None if facts.contact == Foreign => Start::RefuseForeign,
+        Phase::None if facts.seeds || facts.knows_cluster => Start::Seek,
+        Phase::None => Start::Found,
 
-/// The result of asking for the member list at startup. The agent sends the request both to the
-/// seeds and to the URLs saved in an earlier run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Contact {
-    /// No host answers.
-    Silent,
-    /// Only members of another cluster answer.
-    Foreign,
-    /// The cluster answers. The value says whether this host is in the cluster's member list.
-    Answers(Listed),
-}
+        Phase::Bootstrapping => Start::FoundAgain,
 
-/// Whether this host is in the cluster's member list.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Listed {
-    /// The member list contains this host's member ID.
-    Yes,
-    /// The member list lacks this host's member ID, or this host has no such ID.
-    No,
-}
+        Phase::Joining => match facts.contact {
+            Answers(Listed::Yes) if facts.data == DataOwner::Foreign => Start::Archive,
+            // A new member needs no data yet, because it copies the data from the leader.
+            Answers(Listed::Yes) => Start::Spawn,
+            Answers(Listed::No) => Start::Archive,
+            Silent | Foreign if has_own_data => Start::Spawn,
+            Silent => Start::Seek,
+            Foreign => Start::RefuseForeign,
+        },
 
-/// What one seed or remembered voter has answered at the start.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum SeedReply {
-    Silent,
-    /// It is in another cluster.
-    Foreign,
-    /// Whether its member list has this host, and whether it knows a leader.
-    Ours {
-        listed: Listed,
-        led: bool,
-    },
-}
+        Phase::Member => match facts.contact {
+            Answers(Listed::No) => Start::Archive,
+            // Start etcd even if only another cluster answers: the real peers may not be up yet.
+            // This does no harm, because etcd rejects peers with a different cluster ID.
+            _ if has_own_data => Start::Spawn,
+            Answers(Listed::Yes) => Start::DiskLost,
+            Silent => Start::RefuseLost,
+            Foreign => Start::RefuseForeign,
+        },
 
-impl Contact {
-    /// Sums up the replies. The flag of each says whether this host remembers that voter.
-    /// `has_member_id` says whether this host has been a member.
-    pub(crate) fn of(replies: &[(SeedReply, bool)], phase: Phase, has_member_id: bool) -> Contact {
-        let mut lists = Vec::new();
-        for (reply, _) in replies {
-            // Without a leader, a list that lacks this member may be out of date.
-            if let SeedReply::Ours { listed, led } = *reply
-                && (listed == Listed::Yes || led || !has_member_id)
-            {
-                lists.push(listed);
-            }
-        }
-        // One list with this member is enough. If it was in fact removed, etcd detects that itself.
-        if lists.contains(&Listed::Yes) {
-            return Contact::Answers(Listed::Yes);
-        }
-        if !lists.is_empty() {
-            return Contact::Answers(Listed::No);
-        }
-
-        // A running client waits for its voters and repairs its host, whoever answers instead.
-        let can_wait = phase == Phase::None && replies.iter().any(|(_, is_voter)| *is_voter);
-        let has_stranger = replies.iter().any(|(reply, _)| *reply == SeedReply::Foreign);
-        if has_stranger && !can_wait { Contact::Foreign } else { Contact::Silent }
+        Phase::Leaving => match facts.contact {
+            Answers(Listed::No) => Start::Archive,
+            // The member may not have been removed yet, and the cluster may need its vote to commit
+            // that removal.
+            _ if has_own_data => Start::Spawn,
+            Answers(Listed::Yes) => Start::FinishLeaving,
+            Silent | Foreign => Start::Seek,
+        },
     }
 }
 
@@ -210,57 +138,150 @@ impl Start {
     }
 }
 
-/// Decides what a starting agent does first: for example, create a cluster, look for one, or
-/// restart etcd.
-pub fn decide(facts: StartFacts) -> Start {
-    use Start::{Archive, DiskLost, FinishLeaving, Found, FoundAgain, Spawn};
-    match (facts.server, table(facts)) {
-        (Server::Never, Found) => Start::RefuseNoSeeds,
-        (Server::Nowhere, Found | FoundAgain) => Start::RefuseNoEtcd,
-        // A host that cannot run etcd acts as a client. The host keeps any old etcd data, since
-        // someone may install etcd again.
-        (
-            Server::Never | Server::Nowhere,
-            FoundAgain | Spawn | Archive | DiskLost | FinishLeaving,
-        ) => Start::Seek,
-        (_, start) => start,
+/// The facts that determine the agent's first step.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StartFacts {
+    /// The stage of this host's membership, as recorded in the state directory.
+    pub phase: Phase,
+    /// Whether the state directory has etcd data, and which etcd member wrote that data.
+    pub data: DataOwner,
+    /// The state directory belongs to a cluster.
+    pub knows_cluster: bool,
+    /// Whether `--seeds` contains at least one other host.
+    pub seeds: bool,
+    /// What the agent learned when it asked other hosts for the member list.
+    pub contact: Contact,
+    /// Whether this host can run etcd.
+    pub server: Server,
+}
+
+impl fmt::Display for StartFacts {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let phase = match self.phase {
+            Phase::None if self.knows_cluster => "was a client or a spare",
+            Phase::None => "belongs to no cluster yet",
+            Phase::Bootstrapping => "was creating a cluster",
+            Phase::Joining => "was joining",
+            Phase::Member => "was a member",
+            Phase::Leaving => "was leaving",
+        };
+        let data = match self.data {
+            DataOwner::None => "it has no etcd data",
+            DataOwner::Ours => "it has etcd data",
+            DataOwner::Foreign => "its etcd data has the wrong member ID",
+        };
+        let seeds = if self.seeds { "seeds are set" } else { "no seeds are set" };
+        let contact = match self.contact {
+            Contact::Silent => "no other host answers",
+            Contact::Foreign => "the hosts that answer are in another cluster",
+            Contact::Answers(Listed::Yes) => "the cluster lists this host as a member",
+            Contact::Answers(Listed::No) => "the cluster does not list this host as a member",
+        };
+        let server = match self.server {
+            Server::Etcd => "etcd is installed",
+            Server::Never => "--no-server is set",
+            Server::Nowhere => "no usable etcd is installed",
+        };
+        write!(formatter, "this host {phase}; {data}; {seeds}; {contact}; {server}")
     }
 }
 
-/// The decision table: chooses how the agent starts.
-///
-/// Suppose that a member has its data, but all hosts that answer belong to another cluster. The
-/// member still starts its etcd, because its real peers may just not be up yet. Starting does no
-/// harm, because etcd rejects peers with a different cluster ID.
-fn table(facts: StartFacts) -> Start {
-    use Contact::{Answers, Foreign, Silent};
-    // etcd must never run on another member's data, so treat such data as missing.
-    let wal = facts.data == DataOwner::Ours;
-    match (facts.phase, wal, facts.contact) {
-        (Phase::None, _, _) if facts.data != DataOwner::None => Start::RefuseData,
-        (Phase::None, _, Foreign) => Start::RefuseForeign,
-        (Phase::None, _, _) if facts.seeds || facts.knows_cluster => Start::Seek,
-        (Phase::None, _, _) => Start::Found,
-        (Phase::Bootstrapping, _, _) => Start::FoundAgain,
-        (Phase::Joining, _, Answers(Listed::Yes)) if facts.data == DataOwner::Foreign => {
-            Start::Archive
+/// Whether a host can run etcd.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Server {
+    /// The host has an etcd program.
+    Etcd,
+    /// `--no-server` forbids running etcd.
+    Never,
+    /// The host has no etcd program.
+    Nowhere,
+}
+
+/// Whether the etcd data in a state directory was written by this host's member or by another
+/// member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DataOwner {
+    /// The directory has no etcd data.
+    None,
+    /// The data belongs to this member, as far as the agent can tell.
+    Ours,
+    /// The data belongs to another member: somebody has replaced the directory.
+    Foreign,
+}
+
+impl DataOwner {
+    /// Describes what is wrong with the etcd data, for an error message. The caller must supply the
+    /// subject, because the text starts with a verb, as in "is missing".
+    pub fn found_instead(self) -> &'static str {
+        if self == DataOwner::Foreign { "belongs to another member" } else { "is missing" }
+    }
+}
+
+/// The result of asking for the member list at startup. The agent sends the request both to the
+/// seeds and to the URLs saved in an earlier run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Contact {
+    /// No host answers.
+    Silent,
+    /// Only members of another cluster answer.
+    Foreign,
+    /// The cluster answers. The value says whether this host is in the cluster's member list.
+    Answers(Listed),
+}
+
+/// Whether this host is in the cluster's member list.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Listed {
+    /// The member list contains this host's member ID.
+    Yes,
+    /// The member list lacks this host's member ID, or this host has no such ID.
+    No,
+}
+
+/// The reply of one seed or remembered voter to the request for its member list.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SeedReply {
+    /// The host does not answer.
+    Silent,
+    /// The host is in another cluster.
+    Foreign,
+    /// The host is in this host's cluster.
+    Ours { listed: Listed, has_leader: bool },
+}
+
+/// A host that the agent has asked at startup.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct AskedHost {
+    pub(crate) reply: SeedReply,
+    /// Whether the state directory lists the host as a voter. If not, the host is only a seed.
+    pub(crate) is_voter: bool,
+}
+
+impl Contact {
+    /// Sums up the replies of all hosts. `has_member_id` says whether this host has been a member.
+    pub(crate) fn from_replies(hosts: &[AskedHost], phase: Phase, has_member_id: bool) -> Contact {
+        let mut is_unlisted = false;
+        for host in hosts {
+            let SeedReply::Ours { listed, has_leader } = host.reply else { continue };
+
+            // One list with this member is enough. If it was in fact removed, etcd detects that.
+            if listed == Listed::Yes {
+                return Contact::Answers(Listed::Yes);
+            }
+            // Without a leader, a list that lacks this member may be out of date.
+            if has_leader || !has_member_id {
+                is_unlisted = true;
+            }
         }
-        (Phase::Joining, _, Answers(Listed::Yes)) => Start::Spawn,
-        (Phase::Joining, _, Answers(Listed::No)) => Start::Archive,
-        (Phase::Joining | Phase::Member, true, Silent | Foreign) => Start::Spawn,
-        (Phase::Joining, false, Silent) => Start::Seek,
-        (Phase::Joining | Phase::Member, false, Foreign) => Start::RefuseForeign,
-        (Phase::Member, true, Answers(Listed::Yes)) => Start::Spawn,
-        (Phase::Member, true, Answers(Listed::No)) => Start::Archive,
-        (Phase::Member, false, Answers(Listed::Yes)) => Start::DiskLost,
-        (Phase::Member, false, Answers(Listed::No)) => Start::Archive,
-        (Phase::Member, false, Silent) => Start::RefuseLost,
-        // This member was leaving, but may not have been removed yet. The cluster may need its vote
-        // to commit that removal, so keep the data and start etcd.
-        (Phase::Leaving, true, Silent | Foreign | Answers(Listed::Yes)) => Start::Spawn,
-        (Phase::Leaving, _, Answers(Listed::No)) => Start::Archive,
-        (Phase::Leaving, false, Answers(Listed::Yes)) => Start::FinishLeaving,
-        (Phase::Leaving, false, Silent | Foreign) => Start::Seek,
+        if is_unlisted {
+            return Contact::Answers(Listed::No);
+        }
+
+        // A client or spare that remembers voters keeps managing its host while it waits for them,
+        // even if another cluster answers instead.
+        let can_wait = phase == Phase::None && hosts.iter().any(|host| host.is_voter);
+        let has_foreign_reply = hosts.iter().any(|host| host.reply == SeedReply::Foreign);
+        if has_foreign_reply && !can_wait { Contact::Foreign } else { Contact::Silent }
     }
 }
 
@@ -342,7 +363,7 @@ mod tests {
     fn one_foreign_seed_changes_no_start() {
         let mut kinds = vec![SeedReply::Silent];
         for listed in [Listed::Yes, Listed::No] {
-            kinds.extend([true, false].map(|led| SeedReply::Ours { listed, led }));
+            kinds.extend([true, false].map(|has_leader| SeedReply::Ours { listed, has_leader }));
         }
         let hosts = [
             (Phase::None, DataOwner::None),
@@ -358,7 +379,10 @@ mod tests {
             }
             for (phase, data) in hosts {
                 let start = |replies: &[(SeedReply, bool)]| {
-                    let contact = Contact::of(replies, phase, phase != Phase::None);
+                    let asked = Vec::from_iter(
+                        replies.iter().map(|&(reply, is_voter)| AskedHost { reply, is_voter }),
+                    );
+                    let contact = Contact::from_replies(&asked, phase, phase != Phase::None);
                     let server = Server::Etcd;
                     decide(StartFacts {
                         phase,

@@ -10,7 +10,7 @@ use crate::etcd::flags;
 use crate::records::keys::{
     self, ChangeKind, ChangeRecord, HistoryRecord, MemberRecord, NominateRecord, QuarantineRecord,
 };
-use crate::topology::{Member, Topology, key_of};
+use crate::topology::{Member, Topology, member_record};
 
 /// How many seconds a host must wait after a failed join: the initial value and the maximum. The
 /// wait doubles with each failure.
@@ -50,7 +50,7 @@ pub fn ticket(
         Action::Promote { id } => (ChangeKind::Promote, seen.host_of(*id), *id, "it is ready"),
         Action::Remove { id, why } => (ChangeKind::Remove, seen.host_of(*id), *id, *why),
     };
-    let peer = seen.records.volunteers.get(&host).map(|offer| offer.record.peer.clone());
+    let peer = seen.records.spares.get(&host).map(|offer| offer.record.peer.clone());
     Some(ChangeRecord {
         v: keys::VERSION,
         seq: seen.records.revision,
@@ -78,7 +78,7 @@ pub fn next(
     if promotion.kind != ChangeKind::Promote {
         return None;
     }
-    let action = decide::decide(&observation.promoted(promotion.member)).action?;
+    let action = decide::decide(&observation.after_promotion(promotion.member)).action?;
     if !matches!(action, Action::AddLearner { .. }) {
         return None;
     }
@@ -116,10 +116,9 @@ pub fn judge(
     }
     // Do not add a host that has withdrawn its offer to run etcd: no agent would start the new
     // member.
-    let gone =
-        ticket.kind == ChangeKind::Add && !seen.records.volunteers.contains_key(&ticket.host);
+    let gone = ticket.kind == ChangeKind::Add && !seen.records.spares.contains_key(&ticket.host);
     let late = age > Duration::from_secs(ticket.deadline);
-    if late || gone || !observation.still_safe(ticket.kind, ticket.member) {
+    if late || gone || !observation.is_still_safe(ticket.kind, ticket.member) {
         return TicketOutcome::CallOff;
     }
     TicketOutcome::Order
@@ -133,7 +132,7 @@ pub fn order(
     id: u64,
     members: &[Member],
 ) -> NominateRecord {
-    let offer = seen.records.volunteers.get(&ticket.host);
+    let offer = seen.records.spares.get(&ticket.host);
     let instance = offer.map(|offer| offer.record.instance.as_str()).unwrap_or_default();
     let own = flags::name_of(&ticket.host, instance);
     let list = members.iter().map(|m| (m.id, m.peer.as_slice()));
@@ -145,7 +144,7 @@ pub fn order(
         uuid: cluster.map(|one| one.uuid.clone()).unwrap_or_default(),
         token: cluster.map(|one| one.token.clone()).unwrap_or_default(),
         initial_cluster: flags::initial_cluster(list, (id, &own)),
-        members_only: seen.are_all_noted() && noted(seen, &ticket.host).is_some(),
+        members_only: seen.has_all_member_records() && noted(seen, &ticket.host).is_some(),
     }
 }
 
@@ -175,7 +174,7 @@ pub fn closing(seen: &Topology, ticket: &ChangeRecord, order: Option<NominateRec
 /// Creates the [`MemberRecord`] for a joining host. The record holds a hash of the host's public
 /// key.
 fn noted(seen: &Topology, host: &str) -> Option<MemberRecord> {
-    key_of(host, seen.agent(host)?)
+    member_record(host, seen.agent(host)?)
 }
 
 /// Creates the history entry for a completed or cancelled membership change.
@@ -208,7 +207,7 @@ mod tests {
     #[test]
     fn change_is_done_once_the_member_list_shows_it() {
         let mut seen = look();
-        seen.records.volunteers.insert("h2".into(), offer("h2", 5));
+        seen.records.spares.insert("h2".into(), offer("h2", 5));
         let add = ticket(&Action::AddLearner { host: "h2".into() }, &seen, "h1", 0).expect("one");
         assert_eq!(judge(&seen, &add, &calm(), Duration::ZERO), TicketOutcome::Order);
         seen.members.push(Member { peer: add.peer.clone(), ..learner(2, "") });
@@ -232,7 +231,7 @@ mod tests {
     fn next_member_is_added_right_after_a_promotion() {
         let mut seen = look();
         seen.members.push(learner(2, "h2"));
-        seen.records.volunteers.insert("h3".into(), offer("h3", 5));
+        seen.records.spares.insert("h3".into(), offer("h3", 5));
         let ready = Learner { id: 2, ready: true, stable: true, ..Learner::default() };
         let spares =
             ["h3", "h4"].map(|host| SpareHost { host: host.into(), ..SpareHost::default() });
@@ -252,7 +251,7 @@ mod tests {
         let add = change(ChangeKind::Add, "h2", 0);
         // The spare is no longer available.
         assert_eq!(judge(&seen, &add, &calm(), Duration::ZERO), TicketOutcome::CallOff);
-        seen.records.volunteers.insert("h2".into(), offer("h2", 5));
+        seen.records.spares.insert("h2".into(), offer("h2", 5));
         let add = ticket(&Action::AddLearner { host: "h2".into() }, &seen, "h1", 0).expect("one");
         let late = Duration::from_secs(add.deadline + 1);
         assert_eq!(judge(&seen, &add, &calm(), late), TicketOutcome::CallOff);

@@ -133,7 +133,7 @@ pub fn render(explanation: &Explanation) -> String {
         ),
         format!(
             "voters     {} of {} up, quorum {}, desired {}, {} possible with the current hosts",
-            seen.up(),
+            seen.voters_up(),
             seen.voters.len(),
             quorum(seen.voters.len()),
             seen.desired,

@@ -81,7 +81,7 @@ fn obey(now: &mut DecisionInput, action: Action, fresh: u64) {
             let learner = Learner { id: fresh, host, zone, ready: true, ..Learner::default() };
             now.learners.push(learner);
         }
-        Action::Promote { id } => *now = now.promoted(id),
+        Action::Promote { id } => *now = now.after_promotion(id),
         Action::Remove { id, .. } => {
             let gone = now.voters.iter().find(|one| one.id == id);
             // A removed voter that is healthy becomes a spare again. It is the last in line to

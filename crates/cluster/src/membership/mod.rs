@@ -129,7 +129,7 @@ pub enum Follows {
     /// join again later.
     AskAgain,
     /// The host's member list is outdated. The host becomes a spare and offers to join again.
-    Volunteer,
+    BecomeSpare,
     /// The host abandons its etcd member and asks the cluster to remove that member.
     GiveUp,
 }

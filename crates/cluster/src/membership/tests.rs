@@ -53,7 +53,7 @@ fn tell(one: &mut Membership, at: u64, events: &[Event]) -> Vec<Command> {
 }
 
 /// A host that has offered to run etcd. The offer is already in the store.
-fn volunteer() -> Membership {
+fn spare() -> Membership {
     let (mut one, _) = begun(Start::Seek, Phase::None);
     tell(&mut one, 0, &[Done, Done]);
     one
@@ -131,7 +131,7 @@ fn spare_follows_an_order_once_and_becomes_a_voter() {
 
 #[test]
 fn rewritten_offer_keeps_its_age() {
-    let mut one = volunteer();
+    let mut one = spare();
     assert_eq!(one.step(seconds(9), Claim), [Offer { since: seconds(0), not_before: 0 }]);
     assert!(!one.awaits_order(), "the offer must be written before a nomination");
     assert_eq!(tell(&mut one, 9, &[Done, ordered(3)]), [Follow]);
@@ -225,7 +225,7 @@ fn unlisted_member_archives_its_data_and_joins_again() {
 
 #[test]
 fn host_that_failed_to_join_waits_and_ignores_the_old_order() {
-    let mut one = volunteer();
+    let mut one = spare();
     for (seq, rest) in [(1, 5), (2, 10), (3, 20), (4, 40), (5, 80), (6, 160), (7, 300), (8, 300)] {
         let at = 100 * seq as u64;
         assert_eq!(one.step(seconds(at), ordered(seq)), [Follow]);
@@ -300,7 +300,7 @@ fn each_etcd_exit_has_its_commands() {
             member,
             true,
             TRIES,
-            vec![Tell(Heard, Follows::Volunteer), Archive("stale")],
+            vec![Tell(Heard, Follows::BecomeSpare), Archive("stale")],
         ),
         (Class::Disk, joining, true, 1, vec![asks, GiveUp("failed")]),
         (Class::Disk, member, true, 1, vec![Tell(Heard, Follows::GiveUp), GiveUp("disk-lost")]),
@@ -413,7 +413,7 @@ fn pauses_between_starts_double_until_etcd_is_healthy() {
     }
     now += seconds(61);
     one.step(now, ended(Cause::Signal));
-    assert_eq!(one.until(), Some(now + machine::BACKOFF.0));
+    assert_eq!(one.until(), Some(now + machine::FIRST_RESTART_PAUSE));
 }
 
 #[test]
@@ -457,7 +457,7 @@ fn failed_write_is_repeated_before_other_commands() {
     let blocked = Say(Role::Blocked, Heard);
     let found = begun(Start::Found, Phase::None).0;
     let archive = begun(Start::Archive, Phase::Member).0;
-    let mut follow = volunteer();
+    let mut follow = spare();
     follow.step(seconds(0), ordered(7));
     let mut clear = starting(Phase::Bootstrapping);
     clear.step(seconds(0), look(false, true, false));

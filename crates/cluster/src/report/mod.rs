@@ -318,7 +318,7 @@ fn hosts(facts: &Facts<'_>, view: &ClusterView, records: &Records) -> Vec<HostRe
         });
         hosts.push(host);
     }
-    for name in records.hosts.keys().chain(records.volunteers.keys()) {
+    for name in records.hosts.keys().chain(records.spares.keys()) {
         if hosts.iter().all(|one| one.host != *name) {
             hosts.push(blank(name, records));
         }
@@ -372,7 +372,7 @@ fn blank(name: &str, records: &Records) -> HostReport {
     } else if client {
         Some(Role::Client)
     } else {
-        records.volunteers.contains_key(name).then_some(Role::Volunteer)
+        records.spares.contains_key(name).then_some(Role::Volunteer)
     };
     HostReport { host: name.into(), role, agent, ..HostReport::default() }
 }

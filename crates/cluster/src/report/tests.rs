@@ -134,7 +134,7 @@ impl Scene {
     }
 
     /// Adds a spare host named `h{n}`.
-    fn volunteer(&mut self, n: u64) {
+    fn add_spare(&mut self, n: u64) {
         let name = format!("h{n}");
         let offer = SpareRecord {
             v: 1,
@@ -146,7 +146,7 @@ impl Scene {
             etcd: "3.4.23".into(),
         };
         self.records().hosts.insert(name.clone(), versioned(host_record(n)));
-        self.records().volunteers.insert(name, versioned(offer));
+        self.records().spares.insert(name, versioned(offer));
     }
 
     /// Simulates the failure of voter `n`. Its etcd has not answered for seven minutes, and its
@@ -201,7 +201,7 @@ fn member_that_hides_its_position_has_no_lag() {
 #[test]
 fn spare_is_reported_with_its_reason() {
     let mut scene = three();
-    scene.volunteer(4);
+    scene.add_spare(4);
     scene.says(&[("h4", "stays a spare, because the cluster already has 3 voters")]);
     (scene.host, scene.status.role) = ("h4", Role::Volunteer);
     scene.is_like("volunteer");
@@ -210,7 +210,7 @@ fn spare_is_reported_with_its_reason() {
 #[test]
 fn reasons_of_an_earlier_decider_are_not_repeated() {
     let mut scene = three();
-    scene.volunteer(4);
+    scene.add_spare(4);
     scene.says(&[("h4", "stays a spare, because the cluster already has 3 voters")]);
     scene.records().controller.as_mut().unwrap().record.term = 5;
     assert!(!text::render(&scene.report()).contains("the cluster already has"));
@@ -219,7 +219,7 @@ fn reasons_of_an_earlier_decider_are_not_repeated() {
 #[test]
 fn report_shows_a_starting_host_and_its_change() {
     let mut scene = three();
-    scene.volunteer(4);
+    scene.add_spare(4);
     scene.records().size.as_mut().unwrap().record.n = 5;
     scene.records().change = Some(versioned(ChangeRecord {
         v: 1,
@@ -332,7 +332,7 @@ fn text_from_other_hosts_cannot_control_the_terminal() {
 #[test]
 fn protection_is_claimed_only_if_every_etcd_is_fixed() {
     let mut scene = three();
-    scene.volunteer(4);
+    scene.add_spare(4);
     let auth = crate::etcd::users::AuthRecord::new(true, "h1", NOW, [].into());
     assert!(scene.report().cluster.unwrap().unfixed.is_empty(), "authentication is disabled");
     scene.records().auth = Some(auth);
@@ -370,7 +370,7 @@ fn unknown_size_and_downtime_are_not_shown_as_zero() {
 #[test]
 fn only_voters_without_a_restore_tool_get_a_warning() {
     let mut scene = three();
-    scene.volunteer(4);
+    scene.add_spare(4);
     for host in ["h2", "h4"] {
         scene.records().hosts.get_mut(host).unwrap().record.lacks_restore_tool = true;
     }

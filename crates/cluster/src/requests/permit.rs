@@ -72,7 +72,7 @@ impl RequestContext {
         if self.seen.has_quorum() {
             return Ok(());
         }
-        let (up, voters) = (self.seen.up(), counted(self.seen.voters.len(), "voter"));
+        let (up, voters) = (self.seen.voters_up(), counted(self.seen.voters.len(), "voter"));
         Err(format!(
             "no quorum: {up} of {voters} answer, so members cannot be changed; see `quorate \
              cluster status`"
@@ -92,14 +92,14 @@ impl RequestContext {
                 voter.host
             ));
         }
-        if n <= self.seen.least() {
+        if n <= self.seen.min_voters() {
             return Err(format!(
                 "this cluster keeps at least {} (set by --min-cluster-size when the cluster was \
                  created); first let another host join",
-                counted(self.seen.least(), "voter")
+                counted(self.seen.min_voters(), "voter")
             ));
         }
-        let left = self.seen.up().saturating_sub(usize::from(voter.up));
+        let left = self.seen.voters_up().saturating_sub(usize::from(voter.up));
         Err(format!(
             "without {}, only {left} of {} would answer, but a quorum needs {}; first start the \
              voters that do not answer",

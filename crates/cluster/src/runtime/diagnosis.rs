@@ -99,7 +99,7 @@ pub(super) async fn run(agent: Arc<Context>) {
             () = examine_outage(&agent) => {}
         }
         if report(&agent, None).is_some() {
-            agent.signals.asked.notify_one();
+            agent.signals.status_requested.notify_one();
         }
     }
 }

@@ -24,13 +24,13 @@ pub(super) const FORMS: Duration = Duration::from_secs(3);
 /// second wait is skipped with an external etcd.
 pub(super) async fn run(agent: Arc<Context>) {
     let new = agent.folder.remembered_endpoints().is_empty();
-    let mut named = agent.signals.named.subscribe();
+    let mut named = agent.signals.claim_attempted.subscribe();
     if named.wait_for(|named| *named).await.is_ok() {
         let ours = agent.folder.identity().token.is_some_and(|token| !token.is_empty());
         if new && ours {
             drop(timeout(FORMS, formed(&agent)).await);
         }
-        agent.signals.others.send_replace(true);
+        agent.signals.store_ready.send_replace(true);
     }
     std::future::pending().await
 }

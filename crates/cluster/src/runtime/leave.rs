@@ -45,7 +45,7 @@ pub(super) async fn run(
 ) {
     let clock = Instant::now();
     let mode = wish.borrow_and_update().unwrap_or(StopMode::Now);
-    let child = agent.child();
+    let child = agent.etcd_process();
     let serving = agent.signals.serving.borrow().clone();
     let standing = RoleAtLeave { child: child.is_some(), member: serving.is_some() };
     let mut deciding = Some(deciding);
@@ -67,7 +67,7 @@ pub(super) async fn run(
                     work = None;
                     let kills = command == Command::Kill;
                     let signal = if kills { Signal::SIGKILL } else { Signal::SIGTERM };
-                    agent.child().into_iter().for_each(|child| child.signal(signal));
+                    agent.etcd_process().into_iter().for_each(|child| child.signal(signal));
                 }
                 Command::Cease => work = Some(Box::pin(cease(deciding.take()))),
                 _ => work = Some(Box::pin(act(agent, serving.clone(), command))),
@@ -77,7 +77,7 @@ pub(super) async fn run(
         let event = tokio::select! {
             biased;
             exit = outcome_of(&mut end) => {
-                agent.set_child(None);
+                agent.set_etcd_process(None);
                 Event::ChildEnded { removed: exit.cause() == Cause::Logged(Class::Removed) }
             }
             Ok(()) = wish.changed() => {
@@ -146,7 +146,7 @@ async fn look(agent: &Context, serving: &Serving) -> Event {
     // The last voter can leave only after another host has become a voter. Simulate the
     // controller's decisions to find out whether a replacement would come.
     if alone
-        && let Some(seen) = leader::observation(agent).await
+        && let Some(seen) = leader::read_decision_input(agent).await
         && plan::lets_go(&seen, serving.member)
     {
         return Event::Heir;
@@ -159,7 +159,7 @@ async fn look(agent: &Context, serving: &Serving) -> Event {
 }
 
 async fn prepare(agent: &Context, serving: &Serving) -> bool {
-    agent.say(Role::Leaving, None);
+    agent.set_role(Role::Leaving, None);
     // Store the other members' URLs, so that this host can rejoin even without `--seeds`. The host
     // that created the cluster has no seeds.
     if let Some((_, members)) = agent.rpc.members(&agent.own_url).await {

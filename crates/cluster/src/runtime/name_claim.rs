@@ -97,7 +97,7 @@ fn record(agent: &Context) -> HostRecord {
 /// Waits until the agent has found its cluster. Then claims the host name, and keeps it until this
 /// future is dropped.
 pub(super) async fn run(agent: Arc<Context>) {
-    let mut settled = agent.signals.settled.subscribe();
+    let mut settled = agent.signals.cluster_confirmed.subscribe();
     if settled.wait_for(|known| *known).await.is_err() {
         return;
     }
@@ -109,11 +109,11 @@ pub(super) async fn run(agent: Arc<Context>) {
             Some(held) => Ok(held),
             None => claim(&agent).await,
         };
-        agent.signals.named.send_replace(true);
+        agent.signals.claim_attempted.send_replace(true);
         let held = match claimed {
             Ok(held) => held,
             Err(ClaimError::Taken(error)) => {
-                agent.say(Role::Blocked, Some(error.to_string()));
+                agent.set_role(Role::Blocked, Some(error.to_string()));
                 tokio::time::sleep(AGAIN).await;
                 continue;
             }

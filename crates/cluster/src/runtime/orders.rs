@@ -12,7 +12,7 @@ use quorate_base::store::{Compare, Entry, Op, Store, Txn};
 /// Carries out commands from other hosts until this future is dropped.
 pub(super) async fn run(agent: Arc<Context>) {
     // Wait until the cluster has formed, since no host sends commands before then.
-    let mut turn = agent.signals.others.subscribe();
+    let mut turn = agent.signals.store_ready.subscribe();
     if turn.wait_for(|ours| *ours).await.is_err() {
         return;
     }
@@ -65,7 +65,7 @@ async fn obey(agent: &Context, record: &OrderRecord) {
         return;
     };
     tracing::info!(by = %record.by, order = %order.as_str(), "command received from another host");
-    if !agent.pass_on(order).await {
+    if !agent.send_order(order).await {
         tracing::info!("ignoring a command from another host: this agent is already stopping");
     }
 }

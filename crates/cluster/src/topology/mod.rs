@@ -1,51 +1,38 @@
-//! The cluster at one moment: its records, its members, and the status that each member reports.
-//! The controller bases its decisions on this view. The status output also shows this view.
-//! Durations, such as how long a member has been down, are tracked in [`super::leader::clocks`].
+//! The cluster at one moment: its records in the store, its members, and the status of each member.
+//!
+//! The runtime reads a [`Topology`] at the start of each round of the controller.
+//! [`crate::leader::clocks`] then adds durations, such as how long a member has been down, and
+//! turns it into the input of a membership decision.
+//!
+//! etcd knows only *members*, which have IDs, while quorate's records are about *hosts*, which have
+//! names. The methods here connect the two, and find the records that no longer match the members.
 
 pub mod last_members;
 pub mod records;
 pub mod status;
 
 use self::records::{Records, Versioned};
-use super::etcd::flags::{self, Version};
-use super::records::keys::{
+use crate::etcd::flags::{self, Version};
+use crate::records::keys::{
     self, Endpoint, EndpointsRecord, HostRecord, LeaveRecord, MemberRecord, PerHost,
 };
 
-/// How many log entries a member may lag behind the leader. A member that lags further does not
-/// count as up or ready.
-const BEHIND: u64 = 5_000;
+/// How many log entries a healthy member may lag behind the leader.
+const MAX_LOG_LAG: u64 = 5_000;
 
-/// A placeholder for the leader's ID. It means that a leader exists, but the member's answer does
-/// not include the leader's ID.
-pub const SOMEBODY: u64 = u64::MAX;
+/// Stands for the leader's ID if a member reports that a leader exists, but not which member it is.
+pub const UNKNOWN_LEADER: u64 = u64::MAX;
 
-/// The status that a member reports.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct MemberStatus {
-    /// The cluster's id.
-    pub cluster: u64,
-    /// The member's id.
-    pub member: u64,
-    /// The ID of the leader. It is 0 if there is no leader, and [`SOMEBODY`] if there is a leader
-    /// whose ID is unknown.
-    pub leader: u64,
-    /// The raft term.
-    pub term: u64,
-    /// The index of the member's last raft log entry.
-    pub index: u64,
-    /// The index of the last log entry that the member has applied.
-    pub applied: u64,
-    /// The member is a learner.
-    pub learner: bool,
-    /// The version of the member's etcd.
-    pub version: Option<Version>,
-    /// The size of the member's data on disk.
-    pub db_bytes: u64,
-    /// The part of `db_bytes` that is in use.
-    pub db_used_bytes: u64,
-    /// Whether any member of the cluster has run out of space. If so, the store rejects writes.
-    pub full: bool,
+/// The cluster at one moment.
+#[derive(Clone, Debug, Default)]
+pub struct Topology {
+    /// The status of the etcd member that runs on this host.
+    pub own: MemberStatus,
+    /// The records that the cluster keeps in the store, such as its desired size. All were read at
+    /// the same store revision.
+    pub records: Records,
+    /// etcd's member list, with voters and learners.
+    pub members: Vec<Member>,
 }
 
 /// A member of etcd.
@@ -65,146 +52,193 @@ pub struct Member {
     pub status: Option<MemberStatus>,
 }
 
-/// The cluster at one moment.
-#[derive(Clone, Debug, Default)]
-pub struct Topology {
-    /// The status of the etcd member that runs on this host.
-    pub own: MemberStatus,
-    /// The records that the cluster keeps in the store, such as its desired size. All were read at
-    /// the same store revision.
-    pub records: Records,
-    /// The members.
-    pub members: Vec<Member>,
+/// The status that a member reports.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MemberStatus {
+    /// The cluster's ID.
+    pub cluster: u64,
+    /// The member's ID.
+    pub member: u64,
+    /// The ID of the leader. It is 0 if there is no leader, and [`UNKNOWN_LEADER`] if there is a
+    /// leader whose ID is unknown.
+    pub leader: u64,
+    /// The raft term.
+    pub term: u64,
+    /// The index of the member's last raft log entry.
+    pub index: u64,
+    /// The index of the last log entry that the member has applied.
+    pub applied: u64,
+    /// The member is a learner.
+    pub learner: bool,
+    /// The version of the member's etcd.
+    pub version: Option<Version>,
+    /// The size of the member's data on disk.
+    pub db_bytes: u64,
+    /// The part of `db_bytes` that is in use.
+    pub db_used_bytes: u64,
+    /// Whether any member of the cluster has run out of space. If so, the store rejects writes.
+    pub full: bool,
 }
 
 impl Topology {
-    /// Finds the name of the host on which an etcd member runs. Looks first for a nomination: the
-    /// record in which the controller asked a host to start this member. If there is no nomination,
-    /// the function uses the member's name. If that name is empty, it uses the member's peer URL.
+    /// Finds the member with this ID.
+    pub fn member(&self, id: u64) -> Option<&Member> {
+        self.members.iter().find(|member| member.id == id)
+    }
+
+    /// The record of the agent on `host`, if an agent is running there.
+    pub fn agent(&self, host: &str) -> Option<&HostRecord> {
+        self.records.hosts.get(host).map(|agent| &agent.record)
+    }
+
+    /// Finds the name of the host on which a member runs. The name is empty if it is unknown.
     pub fn host_of(&self, id: u64) -> String {
-        let mut orders = self.records.nominations.iter();
-        if let Some((host, _)) = orders.find(|(_, order)| order.record.member == id) {
-            return host.clone();
+        // A nomination is the record in which the controller asked a host to start this member.
+        for (host, nomination) in &self.records.nominations {
+            if nomination.record.member == id {
+                return host.clone();
+            }
         }
-        let Some(member) = self.members.iter().find(|m| m.id == id) else { return String::new() };
+
+        let Some(member) = self.member(id) else { return String::new() };
         if !member.name.is_empty() {
             return flags::host_of(&member.name).to_owned();
         }
-        let has = |one: &HostRecord| one.peer.iter().any(|url| member.peer.contains(url));
-        let found = self.records.hosts.iter().find(|(_, one)| has(&one.record));
-        found.map(|(host, _)| host.clone()).unwrap_or_default()
+
+        // A member has no name before its first start, so only its peer URLs identify it.
+        for (host, agent) in &self.records.hosts {
+            if agent.record.peer.iter().any(|url| member.peer.contains(url)) {
+                return host.clone();
+            }
+        }
+        String::new()
     }
 
-    /// The client URL of a member. Before the member has started, etcd lists no client URL for it.
-    /// In that case, the URL comes from the [`HostRecord`] of the member's host.
+    /// The client URL of a member.
     pub fn url_of(&self, member: &Member) -> Option<String> {
         if let Some(url) = member.client.first() {
             return Some(url.clone());
         }
-        self.agent(&self.host_of(member.id))?.client.first().cloned()
+
+        // etcd lists no client URL before the member's first start, but the agent's record has one.
+        let agent = self.agent(&self.host_of(member.id))?;
+        agent.client.first().cloned()
     }
 
-    /// The agent that runs on a host.
-    pub fn agent(&self, host: &str) -> Option<&HostRecord> {
-        self.records.hosts.get(host).map(|one| &one.record)
-    }
+    /// Whether the member answers, and keeps up with the member on this host.
+    pub fn is_healthy(&self, member: &Member) -> bool {
+        let Some(status) = &member.status else { return false };
 
-    /// Whether the member is healthy. A healthy member reports the expected cluster ID and member
-    /// ID. It has the same leader and raft term as this host's member, and does not lag far behind.
-    pub fn is_fit(&self, member: &Member) -> bool {
-        member.status.as_ref().is_some_and(|p| {
-            p.cluster == self.own.cluster
-                && p.member == member.id
-                && p.leader == self.own.leader
-                && p.term == self.own.term
-                && p.applied.saturating_add(BEHIND) >= self.own.applied
-        })
-    }
-
-    /// Returns a new record of the voters' client URLs, if the stored record is outdated. The new
-    /// list is never empty: with an empty list, clients could not find the cluster.
-    pub fn new_endpoints(&self) -> Option<EndpointsRecord> {
-        let serves = |m: &&Member| !m.learner && !m.client.is_empty();
-        let endpoint = |m: &Member| Endpoint {
-            host: self.host_of(m.id),
-            member: m.id,
-            urls: m.client.clone(),
-        };
-        let mut list: Vec<Endpoint> = self.members.iter().filter(serves).map(endpoint).collect();
-        list.sort();
-        let epoch = self.records.cluster.as_ref().map_or(0, |cluster| cluster.epoch);
-        let kept = self.records.endpoints.as_ref().map(|one| &one.record);
-        let same = kept.is_some_and(|kept| kept.list == list && kept.epoch == epoch);
-        let seq = kept.map_or(0, |kept| kept.seq).saturating_add(1);
-        let new = EndpointsRecord { v: keys::VERSION, epoch, seq, list };
-        (!same && !new.list.is_empty()).then_some(new)
-    }
-
-    /// Returns a record for each member whose public key the store does not list yet. The record
-    /// holds the hash of that key. The hash comes from the agent on the member's host.
-    ///
-    /// The result omits a member in these cases:
-    ///
-    /// - The member is not healthy (see [`Self::is_fit`]).
-    /// - The store has no record of an agent on the member's host.
-    /// - The member's name does not match the agent's host name and instance ID.
-    /// - The agent provides no hash. For example, agents of older quorate versions provide none.
-    pub fn to_note(&self) -> Vec<(u64, MemberRecord)> {
-        let up = self.members.iter().filter(|member| self.is_fit(member));
-        let open = up.filter(|member| !self.records.noted.contains(&member.id));
-        open.filter_map(|member| {
-            let host = flags::host_of(&member.name);
-            let agent = self.agent(host)?;
-            let same = member.name == flags::name_of(host, &agent.instance);
-            same.then(|| Some((member.id, key_of(host, agent)?)))?
-        })
-        .collect()
-    }
-
-    /// Whether the store has the public key of every member. An agent provides its key only if it
-    /// uses member certificates. So `true` means that every member has a member certificate. In
-    /// that case, etcd can require member certificates on peer connections without locking any
-    /// member out.
-    pub fn are_all_noted(&self) -> bool {
-        self.members.iter().all(|member| self.records.noted.contains(&member.id))
-    }
-
-    /// Returns the store keys that can be deleted: records of former members, and expired leave
-    /// requests. The callback `void` tells whether a request has expired.
-    pub fn stale(&self, mut void: impl FnMut(&Versioned<LeaveRecord>) -> bool) -> Vec<String> {
-        let listed = |id: u64| self.members.iter().any(|m| m.id == id);
-        let hosts: Vec<String> = self.members.iter().map(|m| self.host_of(m.id)).collect();
-        let Records { nominations, leaves, away, noted, .. } = &self.records;
-        let orders = nominations.iter().filter(|(_, order)| !listed(order.record.member));
-        let wishes = leaves.iter().filter(|(_, wish)| !listed(wish.record.member) || void(wish));
-        let gone = noted.iter().filter(|id| !listed(**id));
-        let absent = away.keys().filter(|host| !hosts.contains(host));
-        orders
-            .map(|(host, _)| PerHost::Nominate.of(host))
-            .chain(wishes.map(|(host, _)| PerHost::Leave.of(host)))
-            .chain(absent.map(|host| PerHost::Away.of(host)))
-            .chain(gone.map(|id| keys::member(*id)))
-            .collect()
+        let has_expected_ids = status.cluster == self.own.cluster && status.member == member.id;
+        let has_same_leader = status.leader == self.own.leader && status.term == self.own.term;
+        let is_caught_up = status.applied.saturating_add(MAX_LOG_LAG) >= self.own.applied;
+        has_expected_ids && has_same_leader && is_caught_up
     }
 
     /// Whether the store has a leave request for this member.
-    pub fn leaves(&self, member: u64) -> bool {
-        self.records.leaves.values().any(|wish| wish.record.member == member)
+    pub fn has_leave_request(&self, member: u64) -> bool {
+        self.records.leaves.values().any(|request| request.record.member == member)
     }
 
-    /// Whether the member's host has reported that the member's etcd data is lost or unusable. A
-    /// host reports this by writing a leave request with the reason [`keys::DISK_LOST`].
-    pub fn has_discarded(&self, member: u64) -> bool {
-        let mut requests = self.records.leaves.values().map(|wish| &wish.record);
+    /// Whether the member's host has asked to leave because its etcd data is lost or unusable.
+    pub fn has_discarded_data(&self, member: u64) -> bool {
+        let mut requests = self.records.leaves.values().map(|request| &request.record);
         requests.any(|request| request.member == member && request.reason == keys::DISK_LOST)
+    }
+
+    /// Returns a new record of the voters' client URLs, if the stored record is outdated.
+    pub fn new_endpoints(&self) -> Option<EndpointsRecord> {
+        let mut list = Vec::new();
+        for member in &self.members {
+            if !member.learner && !member.client.is_empty() {
+                let host = self.host_of(member.id);
+                list.push(Endpoint { host, member: member.id, urls: member.client.clone() });
+            }
+        }
+        list.sort();
+
+        // With an empty list, clients could not find the cluster.
+        if list.is_empty() {
+            return None;
+        }
+
+        let epoch = self.records.cluster.as_ref().map_or(0, |cluster| cluster.epoch);
+        let stored = self.records.endpoints.as_ref().map(|stored| &stored.record);
+        if stored.is_some_and(|stored| stored.list == list && stored.epoch == epoch) {
+            return None;
+        }
+        let seq = stored.map_or(0, |stored| stored.seq).saturating_add(1);
+        Some(EndpointsRecord { v: keys::VERSION, epoch, seq, list })
+    }
+
+    /// Returns the ID and a new [`MemberRecord`] for each healthy member that has no record yet.
+    /// The record holds the hash of the member's public key, which its agent provides.
+    pub fn missing_member_records(&self) -> Vec<(u64, MemberRecord)> {
+        let mut missing = Vec::new();
+        for member in &self.members {
+            if !self.is_healthy(member) || self.records.noted.contains(&member.id) {
+                continue;
+            }
+
+            // The agent's key belongs to the member only if both use the same state directory.
+            let host = flags::host_of(&member.name);
+            if let Some(agent) = self.agent(host)
+                && member.name == flags::name_of(host, &agent.instance)
+                && let Some(record) = member_record(host, agent)
+            {
+                missing.push((member.id, record));
+            }
+        }
+        missing
+    }
+
+    /// Whether the store has the public key of every member. An agent provides its key only if it
+    /// uses member certificates, so etcd can then require those without locking a member out.
+    pub fn has_all_member_records(&self) -> bool {
+        self.members.iter().all(|member| self.records.noted.contains(&member.id))
+    }
+
+    /// Returns the store keys that can be deleted: records of former members, and leave requests
+    /// for which `has_expired` returns true.
+    pub fn stale(
+        &self,
+        mut has_expired: impl FnMut(&Versioned<LeaveRecord>) -> bool,
+    ) -> Vec<String> {
+        let is_former_member = |id: u64| self.member(id).is_none();
+        let member_hosts: Vec<String> =
+            self.members.iter().map(|member| self.host_of(member.id)).collect();
+
+        let mut stale_keys = Vec::new();
+        for (host, nomination) in &self.records.nominations {
+            if is_former_member(nomination.record.member) {
+                stale_keys.push(PerHost::Nominate.of(host));
+            }
+        }
+        for (host, request) in &self.records.leaves {
+            if is_former_member(request.record.member) || has_expired(request) {
+                stale_keys.push(PerHost::Leave.of(host));
+            }
+        }
+        for host in self.records.away.keys() {
+            if !member_hosts.contains(host) {
+                stale_keys.push(PerHost::Away.of(host));
+            }
+        }
+        for &id in &self.records.noted {
+            if is_former_member(id) {
+                stale_keys.push(keys::member(id));
+            }
+        }
+        stale_keys
     }
 }
 
-/// Builds the public key record for the member on `host`. Returns `None` if the agent reports no
-/// key.
-pub fn key_of(host: &str, agent: &HostRecord) -> Option<MemberRecord> {
-    let record = MemberRecord { v: keys::VERSION, host: host.into(), key: agent.key.clone() };
-    (!agent.key.is_empty()).then_some(record)
+/// Builds the record of the public key of the member on `host`, if its agent reports a key.
+pub fn member_record(host: &str, agent: &HostRecord) -> Option<MemberRecord> {
+    if agent.key.is_empty() {
+        return None;
+    }
+    Some(MemberRecord { v: keys::VERSION, host: host.into(), key: agent.key.clone() })
 }
 
 #[cfg(test)]

@@ -49,7 +49,7 @@ pub struct Records {
     /// The running agents.
     pub hosts: ByHost<HostRecord>,
     /// Hosts that offer to run etcd.
-    pub volunteers: ByHost<SpareRecord>,
+    pub spares: ByHost<SpareRecord>,
     /// The pending requests to remove a host's etcd member from the cluster.
     pub leaves: ByHost<LeaveRecord>,
     /// The records that tell a host to start etcd as a new member.
@@ -131,7 +131,7 @@ impl Records {
             endpoints: one(found(keys::endpoints())),
             auth: one(found(users::key())).map(|found| found.record),
             hosts: by_host(PerHost::Host, found(PerHost::Host.all())),
-            volunteers: by_host(PerHost::Volunteer, found(PerHost::Volunteer.all())),
+            spares: by_host(PerHost::Volunteer, found(PerHost::Volunteer.all())),
             leaves: by_host(PerHost::Leave, found(PerHost::Leave.all())),
             nominations: by_host(PerHost::Nominate, found(PerHost::Nominate.all())),
             away: by_host(PerHost::Away, found(PerHost::Away.all())),

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use super::records::Records;
-use super::{Member, SOMEBODY};
+use super::{Member, UNKNOWN_LEADER};
 use crate::etcd::flags::host_of;
 use crate::member_id::show_id;
 use crate::quorum::{Votes, quorum};
@@ -114,7 +114,7 @@ fn leader(members: &[Member]) -> Option<u64> {
         named.into_iter().max_by_key(|(_, count)| *count).filter(|(id, _)| *id != 0)?;
     let mut voters = members.iter().filter(|one| !one.learner);
     match (leader, voters.next(), voters.next()) {
-        (SOMEBODY, Some(only), None) => Some(only.id),
+        (UNKNOWN_LEADER, Some(only), None) => Some(only.id),
         _ => Some(leader),
     }
 }

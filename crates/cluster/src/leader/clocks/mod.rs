@@ -115,7 +115,7 @@ impl Clocks {
             observation.learners.push(self.learner(seen, member, calm, now));
         }
         let hosts: Vec<String> = seen.members.iter().map(|m| seen.host_of(m.id)).collect();
-        for (host, offer) in seen.records.volunteers.iter().filter(|(h, _)| !hosts.contains(h)) {
+        for (host, offer) in seen.records.spares.iter().filter(|(h, _)| !hosts.contains(h)) {
             let agent = seen.agent(host);
             // An offer to run etcd is valid only while the agent that wrote it is still running.
             // The instance ID identifies that agent.
@@ -130,7 +130,7 @@ impl Clocks {
         let host = seen.host_of(member.id);
         // One failed probe is enough to set `up` to false. But `dead` becomes true only after
         // several failed probes in a row.
-        let up = seen.is_fit(member);
+        let up = seen.is_healthy(member);
         let entry = self.misses.entry(member.id).or_insert((0, now));
         *entry = if up { (0, now) } else { (entry.0.saturating_add(1), entry.1) };
         let (misses, since) = *entry;
@@ -141,13 +141,14 @@ impl Clocks {
             let since = *self.unknown.entry(member.id).or_insert(now);
             now.saturating_sub(since) >= STRANGER
         };
-        let data_lost = seen.has_discarded(member.id) || (!up && replaced(seen, member, &host));
+        let data_lost =
+            seen.has_discarded_data(member.id) || (!up && replaced(seen, member, &host));
         Voter {
             id: member.id,
             zone: seen.agent(&host).and_then(|agent| agent.zone.clone()),
             up,
             dead,
-            leaving: seen.leaves(member.id)
+            leaving: seen.has_leave_request(member.id)
                 || data_lost
                 || eligible::must_leave(&seen.records.site, &host).is_some(),
             data_lost,
@@ -174,7 +175,7 @@ impl Clocks {
     fn learner(&mut self, seen: &Topology, member: &Member, calm: bool, now: Duration) -> Learner {
         let id = member.id;
         let host = seen.host_of(id);
-        let ready = seen.is_fit(member) && member.status.as_ref().is_some_and(|p| p.learner);
+        let ready = seen.is_healthy(member) && member.status.as_ref().is_some_and(|p| p.learner);
         let since = *self.ready.entry(id).or_insert(now);
         if !ready {
             self.ready.remove(&id);
@@ -187,7 +188,9 @@ impl Clocks {
         let agent = seen.agent(&host);
         let lost = match () {
             () if !known => Some(RemovalReason::Foreign),
-            () if seen.leaves(id) || eligible::must_leave(&seen.records.site, &host).is_some() => {
+            () if seen.has_leave_request(id)
+                || eligible::must_leave(&seen.records.site, &host).is_some() =>
+            {
                 Some(RemovalReason::Leaving)
             }
             () if agent.is_none() && !ready => Some(RemovalReason::Gone),
@@ -262,11 +265,11 @@ impl Clocks {
         self.silent.retain(|id, _| listed(id));
         self.progress.retain(|id, _| listed(id));
         self.unknown.retain(|id, _| listed(id));
-        let Records { change, away, leaves, volunteers, quarantined, .. } = &seen.records;
+        let Records { change, away, leaves, spares, quarantined, .. } = &seen.records;
         let mut kept: Vec<i64> = change.iter().map(|one| one.revision).collect();
         kept.extend(away.values().map(|one| one.revision));
         kept.extend(leaves.values().map(|one| one.revision));
-        kept.extend(volunteers.values().map(|one| one.revision));
+        kept.extend(spares.values().map(|one| one.revision));
         kept.extend(quarantined.values().map(|one| one.revision));
         self.records.retain(|revision, _| kept.contains(revision));
         for revision in kept {

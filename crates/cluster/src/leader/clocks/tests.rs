@@ -319,7 +319,7 @@ fn spare_is_unusable_until_its_record_permits_it() {
     let until = |change: &dyn Fn(&mut Records)| {
         let mut seen = look();
         seen.records.hosts.extend([agent("h2")]);
-        seen.records.volunteers.insert("h2".into(), offer("h2", 5));
+        seen.records.spares.insert("h2".into(), offer("h2", 5));
         change(&mut seen.records);
         let mut clocks = clocks();
         (0..200).find(|n| {
@@ -329,7 +329,7 @@ fn spare_is_unusable_until_its_record_permits_it() {
     };
     assert_eq!(until(&|_| {}), Some(0));
     let offer = |of: &mut Records, change: &dyn Fn(&mut SpareRecord)| {
-        change(&mut of.volunteers.get_mut("h2").unwrap().record);
+        change(&mut of.spares.get_mut("h2").unwrap().record);
     };
     assert_eq!(until(&|of| offer(of, &|it| it.not_before = 20)), Some(20));
     assert_eq!(

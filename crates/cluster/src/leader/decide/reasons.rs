@@ -67,7 +67,7 @@ pub fn summed_up(held: &[(String, String)]) -> Vec<String> {
 fn nothing_goes(seen: &DecisionInput) -> Option<String> {
     if !seen.has_quorum() {
         let voters = counted(seen.voters.len(), "voter");
-        let up = seen.up();
+        let up = seen.voters_up();
         return Some(format!("waiting for the cluster to have a quorum ({up} of {voters} answer)"));
     }
     if seen.leader == 0 {
@@ -93,7 +93,7 @@ fn of_spare(seen: &DecisionInput, spare: &SpareHost) -> String {
         Some(learner) if n < seen.target() || replaces => {
             format!("can join only after {} has joined", learner.host)
         }
-        _ if seen.strict && seen.up() < n => {
+        _ if seen.strict && seen.voters_up() < n => {
             "cannot join until all voters answer (--etcd-strict)".into()
         }
         _ if n >= seen.target() && !replaces && seen.voters.iter().any(|v| v.stranger) => {
@@ -189,7 +189,7 @@ fn of_dead(seen: &DecisionInput, voter: &Voter) -> String {
     if let Some(learner) = seen.learners.iter().find(|l| l.lost.is_none()) {
         return format!("is dead; {} is joining to replace it", learner.host);
     }
-    match (seen.usable().next(), cannot_go(seen, voter)) {
+    match (seen.usable_spares().next(), cannot_go(seen, voter)) {
         (Some(_), _) => "is dead, and will be replaced".into(),
         (None, Some(reason)) => {
             format!("is dead, and no host can replace it. It cannot be removed yet: {reason}")
@@ -201,7 +201,7 @@ fn of_dead(seen: &DecisionInput, voter: &Voter) -> String {
 fn too_many(seen: &DecisionInput, voter: &Voter, action: Option<&Action>) -> Option<String> {
     let wanted = seen.desired.max(1);
     let first = victims(seen).first().is_some_and(|victim| victim.id == voter.id);
-    if !seen.too_many() || action.is_some() || !first {
+    if !seen.has_surplus_voters() || action.is_some() || !first {
         return None;
     }
     let reason = nothing_goes(seen).or_else(|| cannot_go(seen, voter))?;
@@ -214,7 +214,7 @@ fn cannot_go(seen: &DecisionInput, voter: &Voter) -> Option<String> {
     if seen.can_remove(voter) {
         return None;
     }
-    let least = seen.least();
+    let least = seen.min_voters();
     Some(match n <= least {
         true if least > 1 => {
             format!("the cluster was created with a --min-cluster-size of {least}")

@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
-use super::{BACKOFF, DISK_LOST, FAILED, MENDED, Membership, REFUSED, REMOVED, Stage, Then};
+use super::stage::{AfterKill, Stage};
+use super::{FAILED, FIRST_RESTART_PAUSE, Membership, REMOVED, WRITE_RETRY_PAUSE};
 use crate::membership::after_exit::{self, AfterExit, Cause, TRIES};
 use crate::membership::{Command, Follows, Health, Wording};
+use crate::records::keys::DISK_LOST;
 use crate::state_folder::Phase;
 use crate::topology::status::Role;
 
@@ -12,6 +14,12 @@ use crate::topology::status::Role;
 const LEADERLESS: Duration = Duration::from_secs(3);
 /// After etcd has run this long, the restart backoff is reset.
 const HEALTHY: Duration = Duration::from_secs(60);
+/// The first pause before a restart if etcd has a problem that needs an operator. The agent keeps
+/// trying, because disk space may be freed, or the other members may regain a quorum.
+const FIRST_REPAIR_PAUSE: Duration = Duration::from_secs(60);
+/// How often that pause doubles. It has to grow, because the controller replaces only members that
+/// stay down for a long time.
+const MAX_REPAIR_PAUSE_DOUBLINGS: u32 = 5;
 
 /// If creating a cluster fails, the agent moves etcd's data to a new directory in `archive/`. The
 /// name of that directory contains this constant.
@@ -23,7 +31,7 @@ const NO_LEADER: &str = "waiting for quorum: this host's etcd has no leader";
 const TAKEN_OUT: &str = "this member was removed from the cluster; data moved to archive/";
 
 impl Membership {
-    pub(crate) fn looked(
+    pub(super) fn on_probe(
         &mut self,
         health: Option<Health>,
         quorum: bool,
@@ -31,11 +39,13 @@ impl Membership {
     ) -> Vec<Command> {
         let leads = health.filter(|h| h.led);
         match (self.stage, leads) {
-            (Stage::Starting { .. }, Some(health)) if !health.ours => self.cut(Wording::Heard),
+            (Stage::Starting { .. }, Some(health)) if !health.ours => {
+                self.abort_start(Wording::Heard)
+            }
             (Stage::Starting { .. }, Some(health)) => {
                 let votes = !health.learner;
-                let accept = Command::Accept { mode: self.mode(), votes };
-                self.hand(Stage::Accepting { votes }, accept)
+                let accept = Command::Accept { mode: self.etcd_mode(), votes };
+                self.enter(Stage::Accepting { votes }, accept)
             }
             (Stage::Starting { since, judged }, None)
                 if now.saturating_sub(judged) > LEADERLESS =>
@@ -56,7 +66,7 @@ impl Membership {
                     return vec![Command::Say(Role::Learner, Wording::Nothing)];
                 }
                 let mut all = vec![Command::Say(Role::Voter, Wording::Nothing), Command::UseOwn];
-                if !listed && self.in_hand.is_none() {
+                if !listed && self.pending.is_none() {
                     all.push(Command::Correct);
                 }
                 all
@@ -75,28 +85,30 @@ impl Membership {
     /// - etcd has reported an unexpected cluster ID or member ID.
     /// - etcd has found no leader in time.
     /// - The controller has cancelled the join.
-    pub(crate) fn cut(&mut self, why: Wording) -> Vec<Command> {
+    pub(super) fn abort_start(&mut self, why: Wording) -> Vec<Command> {
         let (said, then) = match self.phase {
             // This host was creating a new cluster. Starting over is safe. No host can have joined,
             // since the cluster's records are not written yet.
-            Phase::Bootstrapping => (Command::Tell(why, Follows::CreateAgain), Then::CreateAgain),
-            Phase::Joining => (Command::Tell(why, Follows::AskAgain), Then::GiveUp),
+            Phase::Bootstrapping => {
+                (Command::Tell(why, Follows::CreateAgain), AfterKill::CreateAgain)
+            }
+            Phase::Joining => (Command::Tell(why, Follows::AskAgain), AfterKill::GiveUp),
             // An existing member keeps its data and only restarts etcd. An unexpected cluster ID or
             // member ID does not prove that the data is wrong. The answer may have come from
             // another etcd that listens on this host's port.
-            _ => (Command::Say(Role::Blocked, why), Then::Again),
+            _ => (Command::Say(Role::Blocked, why), AfterKill::Restart),
         };
         let mut all = vec![said];
-        all.extend(self.kill(then));
+        all.extend(self.kill_etcd(then));
         all
     }
 
-    pub(super) fn kill(&mut self, then: Then) -> Vec<Command> {
-        self.stage = Stage::Ending(then);
+    pub(super) fn kill_etcd(&mut self, then: AfterKill) -> Vec<Command> {
+        self.stage = Stage::Killing(then);
         vec![Command::Kill]
     }
 
-    pub(crate) fn child_ended(
+    pub(super) fn on_etcd_exit(
         &mut self,
         cause: Cause,
         others: bool,
@@ -109,37 +121,40 @@ impl Membership {
             | Stage::Starting { .. }
             | Stage::Accepting { .. }
             | Stage::Serving { .. } => None,
-            Stage::Ending(then) => Some(then),
+            Stage::Killing(then) => Some(then),
             _ => return Vec::new(),
         };
-        let healthy = now.saturating_sub(self.started) > HEALTHY;
+        let healthy = now.saturating_sub(self.spawned_at) > HEALTHY;
         if healthy {
-            (self.pause, self.fails) = (BACKOFF.0, 0);
+            self.restart_pause = FIRST_RESTART_PAUSE;
+            self.failed_joins = 0;
         }
         match then {
             None => self.after(cause, others, healthy, now),
-            Some(Then::Again) => self.pause(now),
-            Some(Then::Later) => {
-                self.stage = Stage::Pausing { until: now + REFUSED };
+            Some(AfterKill::Restart) => self.schedule_restart(now),
+            Some(AfterKill::RestartLater) => {
+                self.stage = Stage::Pausing { until: now + WRITE_RETRY_PAUSE };
                 Vec::new()
             }
-            Some(Then::CreateAgain) => self.hand(Stage::Clearing, Command::Clear(UNFOUNDED)),
-            Some(Then::GiveUp) => self.give_up(FAILED),
-            Some(Then::Removed) => self.archive(REMOVED),
+            Some(AfterKill::CreateAgain) => self.enter(Stage::Clearing, Command::Clear(UNFOUNDED)),
+            Some(AfterKill::GiveUp) => self.give_up_member(FAILED),
+            Some(AfterKill::Removed) => self.archive_data(REMOVED),
         }
     }
 
     /// Handles `Event::Unlisted`: the other members have removed this member, but the local etcd
     /// has not noticed.
-    pub(crate) fn unlisted(&mut self) -> Vec<Command> {
+    pub(super) fn on_unlisted(&mut self) -> Vec<Command> {
         if !matches!(self.phase, Phase::Member | Phase::Leaving) {
             return Vec::new();
         }
         let mut all = vec![Command::Say(Role::Removed, Wording::Text(TAKEN_OUT))];
         match self.stage {
-            Stage::Starting { .. } => all.extend(self.kill(Then::Removed)),
-            Stage::Ending(_) => self.stage = Stage::Ending(Then::Removed),
-            Stage::Readdressing { .. } | Stage::Pausing { .. } => all.extend(self.archive(REMOVED)),
+            Stage::Starting { .. } => all.extend(self.kill_etcd(AfterKill::Removed)),
+            Stage::Killing(_) => self.stage = Stage::Killing(AfterKill::Removed),
+            Stage::Readdressing { .. } | Stage::Pausing { .. } => {
+                all.extend(self.archive_data(REMOVED))
+            }
             // In other stages, ignore the removal for now. The next check of the member list will
             // send `Event::Unlisted` again.
             _ => return Vec::new(),
@@ -152,25 +167,27 @@ impl Membership {
         let times = self.streak.count(cause, healthy);
         let end = after_exit::EtcdExit { cause, phase: self.phase, others, times };
         let (said, next) = match after_exit::next(end) {
-            AfterExit::Again => (Command::Say(Role::Starting, Wording::Heard), self.pause(now)),
+            AfterExit::Again => {
+                (Command::Say(Role::Starting, Wording::Heard), self.schedule_restart(now))
+            }
             AfterExit::Rejoin(REMOVED) => {
-                (Command::Say(Role::Removed, Wording::Text(TAKEN_OUT)), self.archive(REMOVED))
+                (Command::Say(Role::Removed, Wording::Text(TAKEN_OUT)), self.archive_data(REMOVED))
             }
             // Ask the controller to remove this member now. Only one host can join at a time.
             // Without the removal, the next host would have to wait until this attempt times out.
             AfterExit::Rejoin(FAILED) => {
-                (Command::Tell(Wording::Heard, Follows::AskAgain), self.give_up(FAILED))
+                (Command::Tell(Wording::Heard, Follows::AskAgain), self.give_up_member(FAILED))
             }
             AfterExit::Rejoin(reason) => {
-                (Command::Tell(Wording::Heard, Follows::Volunteer), self.archive(reason))
+                (Command::Tell(Wording::Heard, Follows::BecomeSpare), self.archive_data(reason))
             }
             AfterExit::GiveUp => {
-                (Command::Tell(Wording::Heard, Follows::GiveUp), self.give_up(DISK_LOST))
+                (Command::Tell(Wording::Heard, Follows::GiveUp), self.give_up_member(DISK_LOST))
             }
             AfterExit::Rest => {
                 let class = if let Cause::Logged(class) = cause { Some(class) } else { None };
-                let doubled = 1 << times.saturating_sub(TRIES).min(MENDED.1);
-                self.stage = Stage::Pausing { until: now + MENDED.0 * doubled };
+                let doubled = 1 << times.saturating_sub(TRIES).min(MAX_REPAIR_PAUSE_DOUBLINGS);
+                self.stage = Stage::Pausing { until: now + FIRST_REPAIR_PAUSE * doubled };
                 (Command::Say(Role::Blocked, Wording::Mend { class, times }), Vec::new())
             }
         };

@@ -16,7 +16,7 @@ use crate::etcd_store::{
     Access, Cause, Connections, RequestError, read_cluster_key, reports_full_database,
     requires_root,
 };
-use crate::topology::SOMEBODY;
+use crate::topology::UNKNOWN_LEADER;
 pub(crate) use crate::topology::{Member, MemberStatus};
 
 /// How long a member of a quick store may take to report its status.
@@ -107,7 +107,7 @@ impl Rpc {
         Ok(Some(MemberStatus {
             cluster: header.cluster_id(),
             member: header.member_id(),
-            leader: if led && full.is_some() { SOMEBODY } else { 0 },
+            leader: if led && full.is_some() { UNKNOWN_LEADER } else { 0 },
             term: header.raft_term(),
             learner,
             ..MemberStatus::default()

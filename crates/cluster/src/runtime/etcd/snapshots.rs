@@ -61,7 +61,9 @@ fn turn(agent: &Context) -> (usize, usize) {
 /// only if less than half of [`RESERVE`] is free.
 fn spare_etcd(agent: &Context) {
     let folder = agent.folder.path().join(FOLDER);
-    let Some(free) = agent.child().and_then(|_| free_bytes(agent.folder.path())) else { return };
+    let Some(free) = agent.etcd_process().and_then(|_| free_bytes(agent.folder.path())) else {
+        return;
+    };
     let least = usize::from(free >= RESERVE / 2);
     let gone = make_room(&folder, RESERVE.saturating_sub(free), least);
     if !gone.is_empty() {

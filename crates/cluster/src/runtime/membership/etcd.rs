@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 
-use super::Tell;
+use super::Progress;
 use crate::StartError;
 use crate::etcd::flags::{self, Child, Mode};
 use crate::leader::writes;
@@ -41,12 +41,12 @@ pub(crate) fn is_forgetful(agent: &Context) -> bool {
 ///
 /// Called when this host has lost its etcd data. The other voters must then remove this host's etcd
 /// member from the cluster, and they need a quorum to do that.
-pub(crate) async fn forgotten(agent: &Context, tell: &Tell) -> String {
+pub(crate) async fn forgotten(agent: &Context, progress: &Progress) -> String {
     let found = agent.folder.data().found_instead();
     let mut status = agent.status.subscribe();
     if !agent.others_have_quorum() {
         let folder = agent.folder.path().to_owned();
-        tell.barred(StartError::DataGone { folder, found }.to_string());
+        progress.report_blocked(StartError::DataGone { folder, found }.to_string());
     }
     while !agent.others_have_quorum() {
         if status.changed().await.is_err() {
@@ -100,7 +100,7 @@ pub(crate) async fn spawn(agent: &Context, mode: Mode) -> io::Result<()> {
         },
     )
     .await?;
-    agent.set_child(Some(running));
+    agent.set_etcd_process(Some(running));
     fault::point("spawned");
     Ok(())
 }
@@ -184,7 +184,7 @@ pub(crate) async fn accept(
         record_cluster(agent).await;
         agent.folder.update(|i| i.phase = Phase::Member)?;
     }
-    agent.signals.settled.send_replace(true);
+    agent.signals.cluster_confirmed.send_replace(true);
     let serving = Serving { cluster: probe.cluster, member: probe.member };
     agent.signals.serving.send_replace(Some(serving));
     let (clients, peers) = (agent.addresses.client.join(", "), agent.addresses.peer.join(", "));

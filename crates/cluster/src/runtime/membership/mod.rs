@@ -1,8 +1,15 @@
-//! Runs the state machine of [`crate::membership`]. This module carries out the commands
-//! that the state machine returns, and passes events back to the state machine.
+//! Does the I/O for the membership state machine in [`crate::membership`].
+//!
+//! [`run`] starts after the startup checks, and loops for as long as the agent runs: it waits for
+//! an event, passes the event to the state machine, and carries out the resulting commands.
+//!
+//! A host that wants to become a member writes an *offer* to the store, which makes it a *spare*.
+//! The controller answers with a *nomination*, a record that asks the host to start etcd. The offer
+//! expires together with the host's *name claim*, the reservation of its name in the store.
 
 mod adopt;
 mod etcd;
+mod messages;
 mod readdress;
 pub(crate) mod steps;
 mod unreachable;
@@ -22,350 +29,343 @@ use super::etcd::rpc::MemberStatus;
 use crate::etcd::log::Class;
 use crate::leader::writes::NameClaim;
 use crate::membership::after_exit::Cause;
-use crate::membership::{Command, Event, Follows, Membership, Nomination, ProbeTiming, Wording};
+use crate::membership::{Command, Event, Membership, Nomination, ProbeTiming};
 use crate::records::keys::NominateRecord;
 use crate::startup::Start;
 use quorate_base::deadline::until;
 
-/// An event for the state machine, with optional details.
-struct EventWithWords {
-    event: Event,
-    words: Option<String>,
-    /// The agent's reservation of its host name. This field is set only in the result of
-    /// [`Command::Offer`], which offers to run etcd on this host. The offer expires together with
-    /// this reservation.
-    claim: Option<NameClaim>,
-}
-
-impl From<Event> for EventWithWords {
-    fn from(event: Event) -> Self {
-        EventWithWords { event, words: None, claim: None }
-    }
-}
-
-impl EventWithWords {
-    fn with(event: Event, words: String) -> Self {
-        EventWithWords { event, words: Some(words), claim: None }
-    }
-}
-
-/// A channel to the state machine. A running [`Command`] uses it to report the cause of a delay.
-#[derive(Clone)]
-pub(super) struct Tell(mpsc::UnboundedSender<EventWithWords>);
-
-impl Tell {
-    /// Reports that no member answers yet.
-    pub(super) fn silent(&self, why: String) {
-        self.0.send(EventWithWords::with(Event::Silent, why)).ok();
-    }
-
-    /// Reports why the current command is blocked, for example because a member rejects this host.
-    pub(super) fn barred(&self, why: String) {
-        self.0.send(EventWithWords::with(Event::Barred, why)).ok();
-    }
-}
-
 /// Runs the membership state machine until this future is dropped.
-pub(super) async fn run(agent: &Arc<Context>, first: Start) {
-    let (tell, events) = mpsc::unbounded_channel();
+pub(super) async fn run(agent: &Arc<Context>, first_step: Start) {
     let identity = agent.folder.identity();
-    let begin = Event::Begin { start: first, phase: identity.phase, member: identity.member };
-    let mut shell = MembershipRunner {
-        agent,
-        machine: Membership::new(agent.etcd.program.is_some(), agent.settings.no_rejoin),
-        clock: Instant::now(),
-        happened: VecDeque::from([begin.into()]),
-        tell: Tell(tell),
-        events,
-        work: None,
-        child: None,
-        look: None,
-        pace: None,
-        probe: None,
-        order: None,
-        revision: None,
-        nomination: None,
-        held: None,
-        lost: None,
-    };
+    let begin = Event::Begin { start: first_step, phase: identity.phase, member: identity.member };
+    let mut runner = MembershipRunner::new(agent, begin);
     loop {
-        let heard = match shell.happened.pop_front() {
-            Some(heard) => heard,
-            None => shell.wait().await,
+        let input = match runner.queued.pop_front() {
+            Some(input) => input,
+            None => runner.wait_for_input().await,
         };
-        shell.held = heard.claim.or(shell.held);
-        for command in shell.machine.step(shell.clock.elapsed(), heard.event) {
-            shell.act(command, heard.words.as_deref());
+        if let Some(claim) = input.offer_claim {
+            runner.offer_claim = Some(claim);
+        }
+        for command in runner.machine.step(runner.epoch.elapsed(), input.event) {
+            runner.carry_out(command, input.message.as_deref());
         }
     }
 }
 
-/// Drives the [`Membership`] state machine. The runner holds the futures that carry out the
-/// machine's commands and produce events for the machine.
+/// The [`Membership`] state machine, and the futures that produce its events.
 struct MembershipRunner<'a> {
     agent: &'a Arc<Context>,
     machine: Membership,
-    clock: Instant,
-    /// Queued events for the state machine. The runner delivers them all before it waits for
-    /// anything else.
-    happened: VecDeque<EventWithWords>,
-    tell: Tell,
-    events: mpsc::UnboundedReceiver<EventWithWords>,
-    /// The command that is running.
-    work: Option<(Command, BoxFuture<'a, EventWithWords>)>,
+    /// The zero point of the state machine's times.
+    epoch: Instant,
+    /// Inputs that the state machine gets before the runner waits for anything else.
+    queued: VecDeque<Input>,
+
+    progress: Progress,
+    progress_reports: mpsc::UnboundedReceiver<Input>,
+    /// The slow command that is running, and the future that yields its result.
+    running: Option<(Command, BoxFuture<'a, Input>)>,
     /// Completes when the etcd process exits.
-    child: Option<BoxFuture<'a, Exit>>,
-    /// Completes with the result of the next status request to the local etcd. The field `pace`
-    /// determines how often such a request is sent.
-    look: Option<BoxFuture<'a, Option<MemberStatus>>>,
-    pace: Option<ProbeTiming>,
-    /// The status that this host's etcd last returned to a probe.
-    probe: Option<MemberStatus>,
-    /// Completes when this host's nomination changes. A nomination is a record in which the
-    /// controller asks a host to start etcd. `self.revision` is the store revision at which the
-    /// nomination was last read. Only changes after that revision count.
-    order: Option<BoxFuture<'a, (Option<NominateRecord>, i64)>>,
-    revision: Option<i64>,
+    etcd_exit: Option<BoxFuture<'a, Exit>>,
+
+    /// Completes with the result of the next probe of the local etcd.
+    next_probe: Option<BoxFuture<'a, Option<MemberStatus>>>,
+    probe_timing: Option<ProbeTiming>,
+    /// The answer of the local etcd to the last probe.
+    last_status: Option<MemberStatus>,
+
+    /// Completes when this host's nomination changes after `nomination_revision`.
+    nomination_change: Option<BoxFuture<'a, (Option<NominateRecord>, i64)>>,
+    /// The store revision at which `nomination` was read.
+    nomination_revision: Option<i64>,
     nomination: Option<NominateRecord>,
-    /// The agent's reservation of its host name. This field is set when the agent offers to run
-    /// etcd. The offer expires together with the reservation. The next field, `lost`, holds a
-    /// future that completes when the reservation expires or is replaced.
-    held: Option<NameClaim>,
-    lost: Option<BoxFuture<'a, ()>>,
+
+    /// The name claim under which this host has written its offer.
+    offer_claim: Option<NameClaim>,
+    /// Completes when `offer_claim` expires or is replaced.
+    offer_claim_loss: Option<BoxFuture<'a, ()>>,
 }
 
 impl<'a> MembershipRunner<'a> {
-    /// Runs a quick command to completion, or starts a slow command in the background.
-    fn act(&mut self, command: Command, heard: Option<&str>) {
+    fn new(agent: &'a Arc<Context>, first_event: Event) -> Self {
+        let (progress, progress_reports) = mpsc::unbounded_channel();
+        MembershipRunner {
+            agent,
+            machine: Membership::new(agent.etcd.program.is_some(), agent.settings.no_rejoin),
+            epoch: Instant::now(),
+            queued: VecDeque::from([first_event.into()]),
+            progress: Progress(progress),
+            progress_reports,
+            running: None,
+            etcd_exit: None,
+            next_probe: None,
+            probe_timing: None,
+            last_status: None,
+            nomination_change: None,
+            nomination_revision: None,
+            nomination: None,
+            offer_claim: None,
+            offer_claim_loss: None,
+        }
+    }
+
+    /// Runs a quick command to completion, or starts a slow one. `event_message` came with the
+    /// event that has caused the command.
+    fn carry_out(&mut self, command: Command, event_message: Option<&str>) {
         let agent = self.agent;
-        let work: BoxFuture<'a, EventWithWords> = match command {
-            Command::Say(role, why) => return agent.say(role, words(agent, why, heard)),
-            Command::Tell(why, follows) => {
-                return tell(&words(agent, why, heard).unwrap_or_default(), follows);
+        let progress = self.progress.clone();
+        match command {
+            // These commands have no result.
+            Command::Say(role, wording) => {
+                agent.set_role(role, messages::render(agent, wording, event_message));
+            }
+            Command::Tell(wording, next_step) => {
+                let why = messages::render(agent, wording, event_message).unwrap_or_default();
+                messages::log_failure(&why, next_step);
             }
             Command::Kill => {
-                return agent.child().into_iter().for_each(|c| c.signal(Signal::SIGKILL));
+                if let Some(process) = agent.etcd_process() {
+                    process.signal(Signal::SIGKILL);
+                }
             }
-            Command::UseOwn => return etcd::use_own(agent),
-            Command::Found => return self.stored(steps::found(agent)),
+            Command::UseOwn => etcd::use_own(agent),
+
+            // These commands only write to the state directory, so their result is known at once.
+            Command::Found => self.queue_result(steps::found(agent)),
             Command::Follow => match &self.nomination {
-                Some(order) => return self.stored(steps::follow(agent, order)),
-                None => Box::pin(async { internal_error("the request to start etcd is missing") }),
+                Some(nomination) => self.queue_result(steps::follow(agent, nomination)),
+                None => {
+                    self.start(command, async {
+                        Input::bug("the request to start etcd is missing")
+                    });
+                }
             },
-            Command::Clear(reason) => return self.stored(agent.folder.archive(reason)),
-            Command::Archive(reason) => return self.stored(steps::abandon(agent, reason)),
-            Command::Seek => {
-                let tell = self.tell.clone();
-                Box::pin(async move {
-                    steps::seek(agent, &tell).await;
-                    Event::Done.into()
-                })
-            }
-            Command::Offer { since, not_before } => {
+            Command::Clear(reason) => self.queue_result(agent.folder.archive(reason)),
+            Command::Archive(reason) => self.queue_result(steps::abandon(agent, reason)),
+
+            // These commands wait for etcd or for other hosts.
+            Command::Seek => self.start(command, async move {
+                steps::seek(agent, &progress).await;
+                Event::Done.into()
+            }),
+            Command::Offer { since, not_before } => self.start(command, async move {
                 let since = agent.started + since.as_secs();
-                Box::pin(async move {
-                    let claim = steps::volunteer(agent, since, not_before).await;
-                    EventWithWords { claim: Some(claim), ..Event::Done.into() }
-                })
-            }
-            Command::Readdress => Box::pin(async move {
+                let claim = steps::offer_as_spare(agent, since, not_before).await;
+                Input { offer_claim: Some(claim), ..Event::Done.into() }
+            }),
+            Command::Readdress => self.start(command, async move {
                 readdress::through_others(agent).await;
                 Event::Done.into()
             }),
             Command::Spawn(_) if etcd::is_forgetful(agent) => {
-                let tell = self.tell.clone();
-                Box::pin(async move {
-                    let words = etcd::forgotten(agent, &tell).await;
-                    // Check whether etcd's data is still lost. An operator may have restored the
-                    // data while the call above was waiting for a quorum.
-                    let gone = etcd::is_forgetful(agent);
-                    let cause = if gone { Cause::Logged(Class::Amnesia) } else { Cause::Unknown };
-                    EventWithWords::with(Event::ChildEnded { cause, others: true }, words)
-                })
+                self.start(command, report_lost_data(agent, progress));
             }
-            Command::Spawn(mode) => {
-                Box::pin(async move { outcome(agent, etcd::spawn(agent, mode).await) })
-            }
-            Command::Accept { mode, votes } => {
-                let probe = self.probe.clone();
-                Box::pin(async move {
-                    match probe {
-                        Some(probe) => {
-                            outcome(agent, etcd::accept(agent, mode, votes, &probe).await)
-                        }
-                        None => internal_error("the member ID is unknown"),
-                    }
-                })
-            }
-            Command::Correct => Box::pin(async move {
-                let right = readdress::through_own(agent).await;
-                if right { Event::Done.into() } else { Event::Failed.into() }
+            Command::Spawn(mode) => self.start(command, async move {
+                Input::from_write(agent, etcd::spawn(agent, mode).await)
             }),
-            Command::GiveUp(reason) => {
-                let tell = self.tell.clone();
-                Box::pin(async move {
-                    steps::give_up_member(agent, reason, &tell).await;
-                    Event::Done.into()
-                })
+            Command::Accept { mode, votes } => {
+                let status = self.last_status.clone();
+                self.start(command, async move {
+                    let Some(status) = status else {
+                        return Input::bug("the member ID is unknown");
+                    };
+                    Input::from_write(agent, etcd::accept(agent, mode, votes, &status).await)
+                });
+            }
+            Command::Correct => self.start(command, async move {
+                let is_correct = readdress::through_own(agent).await;
+                Input::from(if is_correct { Event::Done } else { Event::Failed })
+            }),
+            Command::GiveUp(reason) => self.start(command, async move {
+                steps::give_up_member(agent, reason, &progress).await;
+                Event::Done.into()
+            }),
+        }
+    }
+
+    /// Makes `command` the running command, which cancels the previous one.
+    fn start(&mut self, command: Command, work: impl Future<Output = Input> + Send + 'a) {
+        self.running = Some((command, Box::pin(work)));
+    }
+
+    fn queue_result(&mut self, result: io::Result<()>) {
+        self.queued.push_back(Input::from_write(self.agent, result));
+    }
+
+    /// Waits for the next event. All futures live in `self`, so the ones that lose the race
+    /// continue in the next call.
+    async fn wait_for_input(&mut self) -> Input {
+        self.update_futures();
+        let agent = self.agent;
+        let deadline = self.machine.until().map(|deadline| self.epoch + deadline);
+        let command_result = async {
+            match &mut self.running {
+                Some((_, work)) => work.await,
+                None => std::future::pending().await,
             }
         };
-        self.work = Some((command, work));
-    }
 
-    fn stored(&mut self, result: io::Result<()>) {
-        self.happened.push_back(outcome(self.agent, result));
-    }
-
-    /// Waits for the next event for the state machine.
-    async fn wait(&mut self) -> EventWithWords {
-        self.arm();
-        let due = self.machine.until().map(|until| self.clock + until);
-        let agent = self.agent;
         tokio::select! {
             biased;
-            Some(heard) = self.events.recv() => heard,
-            exit = outcome_of(&mut self.child) => {
-                agent.signals.serving.send_replace(None);
-                agent.set_child(None);
-                let others = agent.others_have_quorum();
-                let event = Event::ChildEnded { cause: exit.cause(), others };
-                EventWithWords::with(event, exit.sentence())
+            Some(report) = self.progress_reports.recv() => report,
+            exit = outcome_of(&mut self.etcd_exit) => self.handle_exit(&exit),
+            result = command_result => {
+                self.running = None;
+                result
             }
-            heard = async {
-                match &mut self.work {
-                    Some((_, work)) => work.await,
-                    None => std::future::pending().await,
-                }
-            } => {
-                self.work = None;
-                heard
+            (nomination, revision) = outcome_of(&mut self.nomination_change) => {
+                self.handle_nomination(nomination, revision)
             }
-            (nomination, revision) = outcome_of(&mut self.order) => {
-                self.revision = Some(revision);
-                self.nomination = nomination;
-                let order = self.nomination.as_ref();
-                let order = order.map(|o| Nomination { seq: o.seq, member: o.member });
-                Event::Order(order).into()
-            }
-            () = outcome_of(&mut self.lost) => Event::Claim.into(),
+            () = outcome_of(&mut self.offer_claim_loss) => Event::Claim.into(),
             () = agent.signals.unlisted.notified() => Event::Unlisted.into(),
-            probe = outcome_of(&mut self.look) => {
-                self.probe = probe;
-                let health = self.probe.as_ref().map(|probe| etcd::health(agent, probe));
-                let quorum = agent.status.borrow().cluster.as_ref().is_some_and(|c| c.quorum);
-                let words = health.filter(|h| !h.ours).map(|_| etcd::stranger(agent));
-                EventWithWords { words, ..Event::Look { health, quorum }.into() }
-            }
-            () = until(due) => Event::Time.into(),
+            status = outcome_of(&mut self.next_probe) => self.handle_probe(status),
+            () = until(deadline) => Event::Time.into(),
         }
     }
 
     /// Starts the futures that the state machine waits for, and drops all other futures.
-    fn arm(&mut self) {
+    fn update_futures(&mut self) {
         let agent = self.agent;
-        let in_hand = self.machine.in_hand();
-        self.work = self.work.take().filter(|(command, _)| Some(*command) == in_hand);
-        if self.child.is_none() {
-            let running = agent.child();
-            self.child = running.map(|running| Box::pin(async move { running.ended().await }) as _);
+
+        if let Some((command, _)) = self.running
+            && self.machine.in_hand() != Some(command)
+        {
+            self.running = None;
         }
-        let pace = self.machine.looks();
-        if pace != self.pace {
-            (self.pace, self.look) = (pace, pace.map(|_| etcd::look(agent, None)));
-        } else if self.look.is_none() {
-            self.look = pace.map(|pace| etcd::look(agent, Some(pace)));
+
+        if self.etcd_exit.is_none()
+            && let Some(process) = agent.etcd_process()
+        {
+            self.etcd_exit = Some(Box::pin(async move { process.ended().await }));
         }
+
+        // The first probe with a new timing is sent at once. Later probes wait for their interval.
+        let timing = self.machine.looks();
+        if timing != self.probe_timing {
+            self.probe_timing = timing;
+            self.next_probe = timing.map(|_| etcd::look(agent, None));
+        } else if timing.is_some() && self.next_probe.is_none() {
+            self.next_probe = Some(etcd::look(agent, timing));
+        }
+
         if !self.machine.awaits_order() {
-            (self.order, self.revision) = (None, None);
-        } else if self.order.is_none() {
-            self.order = Some(Box::pin(steps::nominated(agent, self.revision)));
+            self.nomination_change = None;
+            self.nomination_revision = None;
+        } else if self.nomination_change.is_none() {
+            let change = steps::nominated(agent, self.nomination_revision);
+            self.nomination_change = Some(Box::pin(change));
         }
+
         if !self.machine.awaits_claim() {
-            self.lost = None;
-        } else if self.lost.is_none() {
-            let (mut claim, held) = (agent.signals.claim.subscribe(), self.held);
-            self.lost = Some(Box::pin(async move {
-                drop(claim.wait_for(|claim| *claim != held).await);
+            self.offer_claim_loss = None;
+        } else if self.offer_claim_loss.is_none() {
+            let mut claims = agent.signals.claim.subscribe();
+            let offer_claim = self.offer_claim;
+            self.offer_claim_loss = Some(Box::pin(async move {
+                drop(claims.wait_for(|claim| *claim != offer_claim).await);
             }));
         }
     }
+
+    fn handle_exit(&self, exit: &Exit) -> Input {
+        self.agent.signals.serving.send_replace(None);
+        self.agent.set_etcd_process(None);
+        let others = self.agent.others_have_quorum();
+        Input::with_message(Event::ChildEnded { cause: exit.cause(), others }, exit.sentence())
+    }
+
+    fn handle_nomination(&mut self, record: Option<NominateRecord>, revision: i64) -> Input {
+        let nomination =
+            record.as_ref().map(|record| Nomination { seq: record.seq, member: record.member });
+        self.nomination = record;
+        self.nomination_revision = Some(revision);
+        Event::Order(nomination).into()
+    }
+
+    fn handle_probe(&mut self, status: Option<MemberStatus>) -> Input {
+        let agent = self.agent;
+        let health = status.as_ref().map(|status| etcd::health(agent, status));
+        let quorum = agent.status.borrow().cluster.as_ref().is_some_and(|view| view.quorum);
+        self.last_status = status;
+
+        let event = Event::Look { health, quorum };
+        match health {
+            Some(health) if !health.ours => Input::with_message(event, etcd::stranger(agent)),
+            _ => event.into(),
+        }
+    }
 }
 
-/// Waits for the future in `of`, and then sets `of` to `None`. Never returns if `of` is `None`.
-pub(super) async fn outcome_of<T>(of: &mut Option<BoxFuture<'_, T>>) -> T {
-    let Some(future) = of else { return std::future::pending().await };
+/// Runs instead of etcd if the member's data is lost. Waits until the other voters have a quorum,
+/// and then reports the loss as an exit of etcd.
+async fn report_lost_data(agent: &Context, progress: Progress) -> Input {
+    let message = etcd::forgotten(agent, &progress).await;
+
+    // An operator may have restored the data during the wait.
+    let is_still_lost = etcd::is_forgetful(agent);
+    let cause = if is_still_lost { Cause::Logged(Class::Amnesia) } else { Cause::Unknown };
+    Input::with_message(Event::ChildEnded { cause, others: true }, message)
+}
+
+/// An event for the state machine, with the details that only the runner needs.
+struct Input {
+    event: Event,
+    /// A message for the operator, which the state machine may ask to show.
+    message: Option<String>,
+    /// In the result of [`Command::Offer`], the name claim under which the offer was written.
+    offer_claim: Option<NameClaim>,
+}
+
+impl From<Event> for Input {
+    fn from(event: Event) -> Self {
+        Input { event, message: None, offer_claim: None }
+    }
+}
+
+impl Input {
+    fn with_message(event: Event, message: String) -> Self {
+        Input { event, message: Some(message), offer_claim: None }
+    }
+
+    /// Converts the result of a write to the state directory.
+    fn from_write(agent: &Context, result: io::Result<()>) -> Self {
+        match result {
+            Ok(()) => Event::Done.into(),
+            Err(error) => {
+                let path = agent.folder.path().display();
+                Input::with_message(Event::Refused, format!("cannot write to {path}: {error}"))
+            }
+        }
+    }
+
+    /// Reports that a command needs a value which no earlier command has stored.
+    fn bug(problem: &str) -> Self {
+        let message = format!("cannot join: {problem}; this is a bug in quorate, please report it");
+        Input::with_message(Event::Refused, message)
+    }
+}
+
+/// The channel through which a running [`Command`] reports why it is taking long.
+#[derive(Clone)]
+pub(super) struct Progress(mpsc::UnboundedSender<Input>);
+
+impl Progress {
+    /// Reports that no member answers yet.
+    pub(super) fn report_unreachable(&self, why: String) {
+        self.0.send(Input::with_message(Event::Silent, why)).ok();
+    }
+
+    /// Reports why the command is blocked, for example because a member rejects this host.
+    pub(super) fn report_blocked(&self, why: String) {
+        self.0.send(Input::with_message(Event::Barred, why)).ok();
+    }
+}
+
+/// Waits for the future in `slot`, and then empties the slot. Never returns if the slot is empty.
+pub(super) async fn outcome_of<T>(slot: &mut Option<BoxFuture<'_, T>>) -> T {
+    let Some(future) = slot else { return std::future::pending().await };
     let value = future.await;
-    *of = None;
+    *slot = None;
     value
-}
-
-/// Turns the result of a write to the state directory into an event.
-fn outcome(agent: &Context, result: io::Result<()>) -> EventWithWords {
-    match result {
-        Ok(()) => Event::Done.into(),
-        Err(error) => {
-            let path = agent.folder.path().display();
-            EventWithWords::with(Event::Refused, format!("cannot write to {path}: {error}"))
-        }
-    }
-}
-
-/// Returns the event that reports a bug: a step needs a value, but no earlier step has stored it.
-fn internal_error(what: &str) -> EventWithWords {
-    let words = format!("cannot join: {what}; this is a bug in quorate, please report it");
-    EventWithWords::with(Event::Refused, words)
-}
-
-/// Returns a message that explains this host's role. `why` selects the message.
-fn words(agent: &Context, why: Wording, heard: Option<&str>) -> Option<String> {
-    match why {
-        Wording::Nothing => None,
-        Wording::Text(text) => Some(text.into()),
-        Wording::Heard => match &agent.etcd.missing {
-            // The store may be unavailable only because this member's etcd cannot run.
-            Some(missing) if agent.folder.identity().member.is_some() => {
-                heard.map(|heard| format!("{heard}; {missing}"))
-            }
-            _ => heard.map(Into::into),
-        },
-        Wording::NoEtcd => agent.etcd.missing.clone(),
-        Wording::Mend { class, times } => {
-            let mut sentence = heard.unwrap_or_default().to_owned();
-            if let (Some(Class::Version), Some(etcd)) = (class, &agent.etcd.program) {
-                sentence = format!("etcd {} cannot join this cluster. {sentence}", etcd.version);
-            }
-            let tried =
-                if times > 1 { format!(" etcd has failed {times} times.") } else { String::new() };
-            let log = agent.folder.path().join("etcd.log");
-            if matches!(class, Some(Class::Disk | Class::Amnesia | Class::Panic)) {
-                return Some(format!(
-                    "{sentence}.{tried} The etcd data is unchanged, but probably damaged; see {}. \
-                     Start the other voters, or run `quorate cluster snapshot restore FILE`.",
-                    log.display()
-                ));
-            }
-            Some(format!(
-                "{sentence}.{tried} The etcd data is unchanged. Fix the error shown in {}, then \
-                 restart the agent or wait for the next retry.",
-                log.display()
-            ))
-        }
-    }
-}
-
-fn tell(why: &str, follows: Follows) {
-    match follows {
-        Follows::CreateAgain => {
-            tracing::warn!("this host failed to create the cluster and will start over: {why}");
-        }
-        Follows::AskAgain => tracing::warn!("this host failed to join and will try again: {why}"),
-        Follows::Volunteer => {
-            tracing::warn!(
-                "this host cannot join now, because its list of members is outdated: {why}"
-            );
-        }
-        Follows::GiveUp => {
-            tracing::error!("this host will try to rejoin as a new member, because {why}");
-        }
-    }
 }

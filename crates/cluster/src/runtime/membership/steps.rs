@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::{Tell, adopt, unreachable};
+use super::{Progress, adopt, unreachable};
 use crate::StartError;
 use crate::address::{CLIENT_PORT, Url};
 use crate::leader::writes::{self, NameClaim};
@@ -52,11 +52,11 @@ pub(crate) fn found(agent: &Context) -> io::Result<()> {
 }
 
 /// Waits until the cluster answers, and checks that this host belongs to it.
-pub(crate) async fn seek(agent: &Context, tell: &Tell) {
-    tls::obtained(agent, tell).await;
-    if !*agent.signals.settled.borrow() || agent.endpoints.expected().is_none() {
+pub(crate) async fn seek(agent: &Context, progress: &Progress) {
+    tls::obtained(agent, progress).await;
+    if !*agent.signals.cluster_confirmed.borrow() || agent.endpoints.expected().is_none() {
         let seeds: Vec<String> = known(agent).into_iter().map(|seed| seed.text).collect();
-        tell.silent(format!("waiting for an answer from {}", seeds.join(", ")));
+        progress.report_unreachable(format!("waiting for an answer from {}", seeds.join(", ")));
     }
     let mut backoff = Backoff::brief();
     loop {
@@ -66,20 +66,22 @@ pub(crate) async fn seek(agent: &Context, tell: &Tell) {
             // If the seeds are unreachable, `settle` fails only after a long timeout. So try plain
             // TCP connections meanwhile, to report the reason sooner.
             why = unreachable(agent) => {
-                tell.silent(why);
+                progress.report_unreachable(why);
                 asked.await
             }
         };
         match answer {
             Ok(()) => return,
-            Err(error @ StartError::ForeignCluster { .. }) => tell.barred(error.to_string()),
+            Err(error @ StartError::ForeignCluster { .. }) => {
+                progress.report_blocked(error.to_string())
+            }
             Err(error) => {
                 let lockout = agent.signals.lockout.borrow().as_ref().map(ToString::to_string);
                 let why = match lockout {
                     Some(why) => Some(why),
                     None => unreachable::reasons(&known(agent)).await,
                 };
-                tell.silent(why.unwrap_or_else(|| error.to_string()));
+                progress.report_unreachable(why.unwrap_or_else(|| error.to_string()));
             }
         }
         backoff.wait().await;
@@ -146,14 +148,14 @@ pub(crate) async fn settle(agent: &Context) -> Result<(), StartError> {
         i.cluster_id = i.cluster_id.or(cluster);
     });
     stored.map_err(|e| unknown(e.to_string()))?;
-    agent.signals.settled.send_replace(true);
+    agent.signals.cluster_confirmed.send_replace(true);
     Ok(())
 }
 
 /// Writes this host's offer to run etcd. The agent has already claimed its host name with a lease
 /// ([`NameClaim`]). The offer uses the same lease, so both expire together. Returns the claim, so
 /// that the caller can notice when it ends.
-pub(crate) async fn volunteer(agent: &Context, since: u64, not_before: u64) -> NameClaim {
+pub(crate) async fn offer_as_spare(agent: &Context, since: u64, not_before: u64) -> NameClaim {
     let mut claim = agent.signals.claim.subscribe();
     let mut backoff = Backoff::brief();
     loop {
@@ -272,7 +274,7 @@ pub(crate) fn resign(agent: &Context) {
 /// The caller must leave the etcd data in place until this function returns, even if the data is
 /// damaged. If an operator repairs the data before the request is stored, this host can stay a
 /// member.
-pub(crate) async fn give_up_member(agent: &Context, reason: &str, tell: &Tell) {
+pub(crate) async fn give_up_member(agent: &Context, reason: &str, progress: &Progress) {
     let identity = agent.folder.identity();
     let Some(member) = identity.member else { return };
     let leave = LeaveRecord {
@@ -300,7 +302,7 @@ pub(crate) async fn give_up_member(agent: &Context, reason: &str, tell: &Tell) {
             Phase::Joining => "this host is waiting to report its failed join",
             _ => "this host has lost its etcd data, and is waiting to rejoin",
         };
-        tell.silent(format!("{what}: {why}"));
+        progress.report_unreachable(format!("{what}: {why}"));
         backoff.wait().await;
     }
 }

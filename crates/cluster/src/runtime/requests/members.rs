@@ -11,7 +11,7 @@ use crate::records::keys::{self, AwayRecord, LeaveRecord, OrderRecord, PerHost};
 use crate::requests::permit::{self, Permitted, RequestContext};
 use crate::requests::{Answer, Planned};
 use crate::runtime::{AgentOrder, Context, now_seconds};
-use crate::topology::SOMEBODY;
+use crate::topology::UNKNOWN_LEADER;
 use quorate_base::store::{Op, Store, Txn};
 
 const ENDING: &str = "the agent is already stopping";
@@ -30,7 +30,7 @@ pub(super) async fn leave(agent: &Context, host: Option<&str>, dry: bool) -> Ser
 /// Asks the agent of a host to restart.
 pub(super) async fn restart(agent: &Context, host: &str) -> Served {
     if host == agent.host {
-        if !agent.pass_on(AgentOrder::Restart).await {
+        if !agent.send_order(AgentOrder::Restart).await {
             return Err(Answer::Refused(ENDING.into()));
         }
     } else {
@@ -131,7 +131,7 @@ pub(super) async fn move_leader(agent: &Context, host: &str) -> Served {
 async fn leader(agent: &Context) -> Option<u64> {
     for url in agent.endpoints.urls() {
         let leader = agent.rpc.probe(&url).await.map(|probe| probe.leader);
-        if leader.is_some_and(|id| id != 0 && id != SOMEBODY) {
+        if leader.is_some_and(|id| id != 0 && id != UNKNOWN_LEADER) {
             return leader;
         }
     }

@@ -12,7 +12,7 @@ use crate::StartError;
 use crate::address::{Addresses, CLIENT_PORT, Url};
 use crate::runtime::etcd::rpc::{Member, Rpc};
 use crate::runtime::{Context, state_folder, tls};
-use crate::startup::{Contact, Listed, SeedReply};
+use crate::startup::{AskedHost, Contact, Listed, SeedReply};
 use crate::state_folder::StateIdentity;
 
 /// How long a restarting member waits for the other members to answer. If they have no quorum, they
@@ -175,15 +175,17 @@ async fn contact(
                 let is_listed = members.iter().any(|member| Some(member.id) == identity.member);
                 SeedReply::Ours {
                     listed: if is_listed { Listed::Yes } else { Listed::No },
-                    led: probe.is_some_and(|probe| probe.leader != 0),
+                    has_leader: probe.is_some_and(|probe| probe.leader != 0),
                 }
             }
         };
-        replies.push((reply, known.voters.iter().any(|voter| voter.text == *url)));
+        let is_voter = known.voters.iter().any(|voter| voter.text == *url);
+        replies.push(AskedHost { reply, is_voter });
     }
 
-    let answer = Contact::of(&replies, identity.phase, identity.member.is_some());
-    let led = replies.iter().any(|(reply, _)| matches!(reply, SeedReply::Ours { led: true, .. }));
+    let answer = Contact::from_replies(&replies, identity.phase, identity.member.is_some());
+    let led =
+        replies.iter().any(|host| matches!(host.reply, SeedReply::Ours { has_leader: true, .. }));
     Ok(Contacted { answer, stranger, ours, led })
 }
 

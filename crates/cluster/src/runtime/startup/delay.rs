@@ -49,7 +49,7 @@ impl Delay {
     async fn check(&self, agent: &Context) -> Result<(), StartError> {
         match self {
             Delay::Network(urls) => ports::are_free(&urls.resolve().await?.0).await,
-            Delay::Disk => super::store(agent),
+            Delay::Disk => super::save_state(agent),
         }
     }
 }

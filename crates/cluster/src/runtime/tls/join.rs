@@ -5,7 +5,7 @@ use super::files::Material;
 use super::join_client::{self, Failed};
 use super::{Credentials, pin};
 use crate::address::Url;
-use crate::runtime::membership::Tell;
+use crate::runtime::membership::Progress;
 use crate::runtime::{Context, now_seconds};
 use crate::tls::join::{self, Grant, Request};
 use crate::tls::{TlsError, names};
@@ -76,8 +76,8 @@ impl Credentials {
 }
 
 /// Waits until this host has a certificate, if it needs one. Reports the reason for any delay
-/// through `tell`.
-pub(in crate::runtime) async fn obtained(agent: &Context, tell: &Tell) {
+/// through `progress`.
+pub(in crate::runtime) async fn obtained(agent: &Context, progress: &Progress) {
     let (tls, seeds) = (&agent.tls, &agent.addresses.seeds);
     let mut backoff = Backoff::brief();
     while tls.by_authority() && tls.material.borrow().is_none() {
@@ -86,12 +86,13 @@ pub(in crate::runtime) async fn obtained(agent: &Context, tell: &Tell) {
                 Ok(()) => return,
                 Err(why) => {
                     let folder = tls.folder.display();
-                    tell.barred(format!("cannot save the certificate in {folder}: {why}"));
+                    progress
+                        .report_blocked(format!("cannot save the certificate in {folder}: {why}"));
                 }
             },
-            Err(Failed::Refused(why)) => tell.barred(why.to_string()),
+            Err(Failed::Refused(why)) => progress.report_blocked(why.to_string()),
             Err(Failed::Silent(why)) => {
-                tell.silent(format!("waiting for a certificate ({why})"));
+                progress.report_unreachable(format!("waiting for a certificate ({why})"));
             }
         }
         backoff.wait().await;

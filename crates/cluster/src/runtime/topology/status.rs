@@ -68,7 +68,7 @@ impl NextLook {
 
 /// Keeps the cluster status up to date until this future is dropped.
 pub(in crate::runtime) async fn run(agent: Arc<Context>) {
-    let mut settled = agent.signals.settled.subscribe();
+    let mut settled = agent.signals.cluster_confirmed.subscribe();
     if settled.wait_for(|known| *known).await.is_err() {
         return;
     }
@@ -79,7 +79,7 @@ pub(in crate::runtime) async fn run(agent: Arc<Context>) {
         // now, so that the status can show the members even in that case.
         met = meet(&agent).await.unwrap_or_default();
         tracing::debug!(members = met.len(), "cluster members found");
-        if timeout(FORMS, agent.signals.asked.notified()).await.is_err() {
+        if timeout(FORMS, agent.signals.status_requested.notified()).await.is_err() {
             spare_slow_store(&agent).await;
         }
     }
@@ -128,7 +128,7 @@ pub(in crate::runtime) async fn run(agent: Arc<Context>) {
         if urls != known && agent.folder.remember_endpoints(&urls).is_ok() {
             known = urls;
         }
-        agent.signals.sight.send_replace(if rest.is_some() {
+        agent.signals.next_probe.send_replace(if rest.is_some() {
             NextLook::Rests(Instant::now())
         } else {
             NextLook::Soon
@@ -136,8 +136,10 @@ pub(in crate::runtime) async fn run(agent: Arc<Context>) {
         if let Some(rest) = rest {
             tokio::time::sleep(MOMENT).await;
             tokio::select! {
-                _ = timeout(rest, agent.signals.news.notified()) => spare_slow_store(&agent).await,
-                () = agent.signals.asked.notified() => {}
+                _ = timeout(rest, agent.signals.cluster_changed.notified()) => {
+                    spare_slow_store(&agent).await;
+                }
+                () = agent.signals.status_requested.notified() => {}
             }
         } else {
             tokio::time::sleep(LOOK).await;
@@ -153,7 +155,7 @@ async fn spare_slow_store(agent: &Context) {
         && agent.endpoints.is_slow()
         && start.elapsed() < SELDOM
     {
-        if timeout(LOOK, agent.signals.asked.notified()).await.is_ok() {
+        if timeout(LOOK, agent.signals.status_requested.notified()).await.is_ok() {
             return;
         }
     }
@@ -168,18 +170,18 @@ async fn meet(agent: &Context) -> Option<Vec<Member>> {
 
 /// Triggers a new probe of the members whenever the controller writes a new decision.
 pub(in crate::runtime) async fn news(agent: Arc<Context>) {
-    let mut sight = agent.signals.sight.subscribe();
+    let mut sight = agent.signals.next_probe.subscribe();
     drop(sight.wait_for(|sight| *sight != NextLook::None).await);
-    let (store, news) = (Arc::clone(&agent.store), Arc::clone(&agent.signals.news));
+    let (store, news) = (Arc::clone(&agent.store), Arc::clone(&agent.signals.cluster_changed));
     super::rouse(store, keys::decision(), news).await;
 }
 
 /// Refreshes an outdated status before a request is answered. If the probe takes too long, the
 /// request uses the old status.
 pub(in crate::runtime) async fn refresh(agent: &Context) {
-    let mut sight = agent.signals.sight.subscribe();
-    if *agent.signals.settled.borrow() && sight.borrow_and_update().is_old() {
-        agent.signals.asked.notify_one();
+    let mut sight = agent.signals.next_probe.subscribe();
+    if *agent.signals.cluster_confirmed.borrow() && sight.borrow_and_update().is_old() {
+        agent.signals.status_requested.notify_one();
         drop(timeout(PROBE * 2, sight.changed()).await);
     }
 }
@@ -284,7 +286,7 @@ async fn list(agent: &Context, lonely: bool) -> Option<Vec<Member>> {
         return Some(members);
     }
     let ours = |(cluster, members)| (cluster == expected).then_some(members);
-    for url in agent.listen.peer.iter().filter(|_| lonely && agent.child().is_some()) {
+    for url in agent.listen.peer.iter().filter(|_| lonely && agent.etcd_process().is_some()) {
         if let Some(members) = agent.rpc.members_early(url).await.and_then(ours) {
             return Some(members);
         }

@@ -18,33 +18,35 @@ pub(super) fn next(seen: &DecisionInput) -> Option<Action> {
 
 /// Rule 1: remove a learner that cannot become a voter. This is always safe, since it has no vote.
 fn lost_learner(seen: &DecisionInput) -> Option<Action> {
-    seen.learners.iter().find_map(|l| Some(Action::Remove { id: l.id, why: l.lost?.why() }))
+    seen.learners
+        .iter()
+        .find_map(|learner| Some(Action::Remove { id: learner.id, why: learner.lost?.why() }))
 }
 
 /// Rule 1, second part: remove a voter that was added manually. Such a voter counts towards the
 /// quorum, but no agent runs it.
 fn stranger(seen: &DecisionInput) -> Option<Action> {
-    let foreign = seen.voters.iter().find(|v| v.stranger && seen.can_remove(v))?;
+    let foreign = seen.voters.iter().find(|voter| voter.stranger && seen.can_remove(voter))?;
     take_out(seen, foreign, "it was not added by quorate")
 }
 
 /// Rule 2: remove voters that have asked to leave. If fewer than [`DecisionInput::target`] voters
 /// would remain, promote a ready learner before the removal.
 fn leaving(seen: &DecisionInput) -> Option<Action> {
-    let mut leavers: Vec<&Voter> = seen.voters.iter().filter(|v| v.leaving).collect();
+    let mut leavers: Vec<&Voter> = seen.voters.iter().filter(|voter| voter.leaving).collect();
     if leavers.is_empty() {
         return None;
     }
     // Voters that are down are removed first: they do not help the quorum, and may block other
     // removals. The leader is removed last. This way, the leadership moves only once, and never to
     // a host that is also leaving.
-    leavers.sort_by_key(|v| (v.up, v.id == seen.leader, v.id));
+    leavers.sort_by_key(|voter| (voter.up, voter.id == seen.leader, voter.id));
     if seen.voters.len() <= seen.target()
         && let Some(promote) = promote_if_possible(seen)
     {
         return Some(promote);
     }
-    if let Some(voter) = leavers.into_iter().find(|v| seen.can_remove(v)) {
+    if let Some(voter) = leavers.into_iter().find(|voter| seen.can_remove(voter)) {
         let lost = "it has lost or discarded its etcd data";
         let why = if voter.data_lost { lost } else { RemovalReason::Leaving.why() };
         return take_out(seen, voter, why);
@@ -61,7 +63,7 @@ fn leaving(seen: &DecisionInput) -> Option<Action> {
 /// dead one has a quorum of three, and tolerates no failure. Without the dead voter, the quorum is
 /// two, and one voter may fail.
 fn dead(seen: &DecisionInput) -> Option<Action> {
-    let voter = seen.voters.iter().filter(|v| v.dead).min_by_key(|v| v.id)?;
+    let voter = seen.voters.iter().filter(|voter| voter.dead).min_by_key(|voter| voter.id)?;
     let votes = seen.votes();
     let tolerance = votes.tolerance();
     let can_remove = seen.can_remove(voter);
@@ -77,10 +79,10 @@ fn dead(seen: &DecisionInput) -> Option<Action> {
         // failure tolerance. A cluster at its minimum size needs an extra voter before the dead
         // voter can be removed. In such a cluster, promote the learner even if the tolerance stays
         // the same.
-        let at_floor = votes.voters <= seen.least() && after >= tolerance;
+        let at_floor = votes.voters <= seen.min_voters() && after >= tolerance;
         return if after > tolerance || at_floor { promote_if_possible(seen) } else { None };
     }
-    let spare = seen.usable().next().is_some();
+    let spare = seen.usable_spares().next().is_some();
     if seen.learners.is_empty() && spare {
         // With `--etcd-strict`, etcd rejects new members while a voter is down. So remove the dead
         // voter first.
@@ -88,8 +90,8 @@ fn dead(seen: &DecisionInput) -> Option<Action> {
         let why = "it is dead, and a spare can replace it";
         return if first { Some(Action::Remove { id: voter.id, why }) } else { add(seen) };
     }
-    let all = seen.voters.iter().filter(|v| v.dead).count();
-    let safer = Votes { voters: votes.voters - all, ..votes }.tolerance() > tolerance;
+    let dead_voters = seen.voters.iter().filter(|voter| voter.dead).count();
+    let safer = Votes { voters: votes.voters - dead_voters, ..votes }.tolerance() > tolerance;
     let alone = seen.learners.is_empty() && safer && can_remove;
     alone.then_some(Action::Remove {
         id: voter.id,
@@ -99,10 +101,10 @@ fn dead(seen: &DecisionInput) -> Option<Action> {
 
 /// Rule 4: remove surplus voters. The leader is the last choice for removal.
 fn shrink(seen: &DecisionInput) -> Option<Action> {
-    if !seen.too_many() {
+    if !seen.has_surplus_voters() {
         return None;
     }
-    let victim = victims(seen).into_iter().find(|v| seen.can_remove(v))?;
+    let victim = victims(seen).into_iter().find(|voter| seen.can_remove(voter))?;
     take_out(seen, victim, "the cluster has too many voters")
 }
 
@@ -111,9 +113,9 @@ fn shrink(seen: &DecisionInput) -> Option<Action> {
 /// with another member. In a tie, the newest voter comes first.
 pub(super) fn victims(seen: &DecisionInput) -> Vec<&Voter> {
     let mut order: Vec<&Voter> = seen.voters.iter().collect();
-    order.sort_by_key(|v| {
-        let alone = seen.in_zone(v.zone.as_ref()) < 2;
-        (v.up, !v.dead, v.id == seen.leader, alone, Reverse((v.joined, v.id)))
+    order.sort_by_key(|voter| {
+        let alone = seen.members_in_zone(voter.zone.as_ref()) < 2;
+        (voter.up, !voter.dead, voter.id == seen.leader, alone, Reverse((voter.joined, voter.id)))
     });
     order
 }
@@ -138,16 +140,19 @@ fn grow(seen: &DecisionInput) -> Option<Action> {
 /// - Remove the learner once the cluster has reached its desired size. The learner's host becomes a
 ///   spare again. But keep the learner if it is needed to replace a dead or leaving voter.
 fn standby(seen: &DecisionInput) -> Option<Action> {
-    let n = seen.voters.len();
-    if n >= usize::from(seen.desired) {
-        let replaces = seen.voters.iter().any(|v| v.dead || v.leaving);
-        let learner = seen.learners.first().filter(|_| !replaces)?;
+    let voters = seen.voters.len();
+    if voters >= usize::from(seen.desired) {
+        let replaces = seen.voters.iter().any(|voter| voter.dead || voter.leaving);
+        if replaces {
+            return None;
+        }
+        let learner = seen.learners.first()?;
         return Some(Action::Remove {
             id: learner.id,
             why: "it is a learner, and the cluster already has enough voters",
         });
     }
-    (n == 1 && seen.learners.is_empty()).then(|| add(seen)).flatten()
+    if voters == 1 && seen.learners.is_empty() { add(seen) } else { None }
 }
 
 /// Removes a voter. If the voter is the leader, the leadership is moved first.
@@ -157,15 +162,15 @@ fn take_out(seen: &DecisionInput, voter: &Voter, why: &'static str) -> Option<Ac
     }
     seen.voters
         .iter()
-        .filter(|v| v.up && v.id != voter.id)
-        .max_by_key(|v| (!v.leaving && !v.stranger, v.index, v.id))
+        .filter(|other| other.up && other.id != voter.id)
+        .max_by_key(|other| (!other.leaving && !other.stranger, other.index, other.id))
         .map(|to| Action::MoveLeader { to: to.id })
 }
 
 /// Returns a ready learner. [`lost_learner`] runs first, and has already removed all learners that
 /// cannot become voters.
 fn ready_learner(seen: &DecisionInput) -> Option<&Learner> {
-    seen.learners.iter().find(|l| l.ready)
+    seen.learners.iter().find(|learner| learner.ready)
 }
 
 fn promote_if_possible(seen: &DecisionInput) -> Option<Action> {
@@ -176,12 +181,14 @@ fn promote_if_possible(seen: &DecisionInput) -> Option<Action> {
 /// Adds a spare host as a learner. Picks a spare from the zone with the fewest members. In a tie,
 /// picks the spare with the fewest failed joins, and then the one that has waited longest.
 fn add(seen: &DecisionInput) -> Option<Action> {
-    if seen.strict && seen.up() < seen.voters.len() {
+    if seen.strict && seen.voters_up() < seen.voters.len() {
         // With `--etcd-strict`, etcd would reject the new member.
         return None;
     }
-    seen.usable()
-        .min_by_key(|s| (seen.in_zone(s.zone.as_ref()), s.fails, s.since, &s.host))
+    seen.usable_spares()
+        .min_by_key(|spare| {
+            (seen.members_in_zone(spare.zone.as_ref()), spare.fails, spare.since, &spare.host)
+        })
         .map(|spare| Action::AddLearner { host: spare.host.clone() })
 }
 

@@ -214,9 +214,9 @@ impl Model {
             return;
         }
         let n = seen.voters.len();
-        let helper = seen.usable().next().is_some() || !seen.learners.is_empty();
+        let helper = seen.usable_spares().next().is_some() || !seen.learners.is_empty();
         // With `--etcd-strict`, etcd rejects new members while a voter is down.
-        let stuck = seen.strict && seen.up() < n;
+        let stuck = seen.strict && seen.voters_up() < n;
         let replaceable = helper && !stuck;
         let bad = |v: &&Voter| v.dead || v.leaving;
         assert!(!replaceable || !seen.voters.iter().any(|v| bad(&v)), "I8: unreplaced: {self:?}");
@@ -224,7 +224,10 @@ impl Model {
         assert_eq!(seen.voters.iter().find(may_go), None, "I8: not removed: {self:?}");
         if seen.voters.iter().all(|v| v.up && !v.leaving && !v.stranger) {
             assert!(n >= seen.target().max(1), "I8: too few: {self:?}");
-            assert!(n <= usize::from(seen.desired).max(seen.least()), "I8: too many: {self:?}");
+            assert!(
+                n <= usize::from(seen.desired).max(seen.min_voters()),
+                "I8: too many: {self:?}"
+            );
             let spares = n >= usize::from(seen.desired) && !seen.learners.is_empty();
             assert!(!spares, "I8: an unneeded learner: {self:?}");
         }
@@ -232,7 +235,7 @@ impl Model {
 }
 
 fn slack(seen: &DecisionInput) -> isize {
-    seen.up() as isize - quorum(seen.voters.len()) as isize
+    seen.voters_up() as isize - quorum(seen.voters.len()) as isize
 }
 
 /// Panics if `action` breaks a rule for adding, promoting or removing a member.
@@ -249,16 +252,17 @@ pub(super) fn check_allowed(seen: &DecisionInput, action: &Action) {
         Action::Promote { id } => {
             let learner = seen.learners.iter().find(|l| l.id == *id).expect("a learner");
             assert!(learner.stable || unwell, "stabilization: {seen:?}");
-            let further = seen.usable().next().is_some();
+            let further = seen.usable_spares().next().is_some();
             let passed = n.is_multiple_of(2) || further || seen.allow_even;
-            assert!(passed || unwell || seen.up() < n, "an unnecessary even size: {seen:?}");
+            assert!(passed || unwell || seen.voters_up() < n, "an unnecessary even size: {seen:?}");
         }
         Action::AddLearner { host } => {
             let spare = seen.spares.iter().find(|s| s.host == *host).expect("a spare");
             assert_eq!(spare.barred, None, "{seen:?}");
-            assert!(!seen.strict || seen.up() == n, "etcd would refuse: {seen:?}");
-            let crowd = seen.in_zone(spare.zone.as_ref());
-            let emptier = seen.usable().any(|s| seen.in_zone(s.zone.as_ref()) < crowd);
+            assert!(!seen.strict || seen.voters_up() == n, "etcd would refuse: {seen:?}");
+            let crowd = seen.members_in_zone(spare.zone.as_ref());
+            let emptier =
+                seen.usable_spares().any(|s| seen.members_in_zone(s.zone.as_ref()) < crowd);
             assert!(!emptier, "zones: {seen:?} {action:?}");
         }
         Action::MoveLeader { .. } => {}
@@ -287,10 +291,10 @@ pub(super) fn check_removed(seen: &DecisionInput, id: u64) {
 fn check_gain(seen: &DecisionInput, id: u64) {
     let Some(voter) = seen.voters.iter().find(|v| v.id == id) else { return };
     let less = seen.voters.len() > usize::from(seen.desired);
-    let helper = seen.usable().next().is_some() || !seen.learners.is_empty();
+    let helper = seen.usable_spares().next().is_some() || !seen.learners.is_empty();
     if !voter.leaving && !voter.stranger && !less && !helper {
         let (n, dead) = (seen.voters.len(), seen.voters.iter().filter(|v| v.dead).count());
-        let gain = seen.up() as isize - quorum(n - dead) as isize > slack(seen);
+        let gain = seen.voters_up() as isize - quorum(n - dead) as isize > slack(seen);
         assert!(gain, "no gain in safety: {seen:?} removes {id}");
     }
 }
@@ -300,11 +304,12 @@ fn check_gain(seen: &DecisionInput, id: u64) {
 fn check_victim(seen: &DecisionInput, id: u64) {
     let Some(victim) = seen.voters.iter().find(|v| v.id == id) else { return };
     let chosen = victim.up && !victim.leaving && !victim.stranger;
-    if !chosen || seen.in_zone(victim.zone.as_ref()) > 1 {
+    if !chosen || seen.members_in_zone(victim.zone.as_ref()) > 1 {
         return;
     }
-    let twin =
-        |v: &&Voter| v.id != seen.leader && seen.can_remove(v) && seen.in_zone(v.zone.as_ref()) > 1;
+    let twin = |v: &&Voter| {
+        v.id != seen.leader && seen.can_remove(v) && seen.members_in_zone(v.zone.as_ref()) > 1
+    };
     assert_eq!(seen.voters.iter().find(twin), None, "zones: {seen:?} {victim:?}");
 }
 
@@ -312,7 +317,7 @@ fn check_victim(seen: &DecisionInput, id: u64) {
 /// module's documentation lists.
 pub(super) fn check_step(before: &DecisionInput, after: &DecisionInput, action: &Action) {
     let (n, m) = (before.voters.len(), after.voters.len());
-    assert!(after.up() >= quorum(m), "I1: {before:?} {action:?}");
+    assert!(after.voters_up() >= quorum(m), "I1: {before:?} {action:?}");
     let learners = after.learners.len();
     assert!(learners <= before.learners.len().max(1), "I2: {before:?} {action:?}");
     let changed = n.abs_diff(m) + before.learners.len().abs_diff(learners);
@@ -320,10 +325,10 @@ pub(super) fn check_step(before: &DecisionInput, after: &DecisionInput, action: 
     assert!(changed <= if promoted { 2 } else { 1 }, "I3: {before:?} {action:?}");
     assert!(m >= 1, "I4: {before:?} {action:?}");
     if let Action::Promote { id } = action {
-        // `before.promoted()` predicts the state after a promotion. `after` is the real state. Both
-        // states must lead to the same decision about which learner to add next.
+        // `before.after_promotion()` predicts the state after a promotion. `after` is the real
+        // state. Both states must lead to the same decision about which learner to add next.
         let adds = |seen| next(seen).filter(|next| matches!(next, Action::AddLearner { .. }));
-        assert_eq!(adds(&before.promoted(*id)), adds(after), "{before:?}");
+        assert_eq!(adds(&before.after_promotion(*id)), adds(after), "{before:?}");
     }
     // Only one action may reduce the failure tolerance: removing a reachable voter. That is
     // unavoidable when, for example, the voter has asked to leave. `check_removed` verifies that

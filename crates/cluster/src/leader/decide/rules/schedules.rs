@@ -122,7 +122,7 @@ fn turn(model: &mut Model, dice: &mut Dice) {
     // learner is no longer ready. etcd or the controller then rejects the change.
     let fits = match &action {
         Action::AddLearner { host } => {
-            let strict = model.policy.strict && before.up() < before.voters.len();
+            let strict = model.policy.strict && before.voters_up() < before.voters.len();
             model.hosts[host.parse::<usize>().unwrap()] == Host::Spare && !strict
         }
         Action::Promote { id } => {
@@ -131,7 +131,7 @@ fn turn(model: &mut Model, dice: &mut Dice) {
         }
         _ => true,
     };
-    if made || !fits || !before.still_safe(kind, member) {
+    if made || !fits || !before.is_still_safe(kind, member) {
         model.ticket = None;
         return;
     }
@@ -195,7 +195,7 @@ fn change_that_became_unsafe_is_not_made() {
     let down = Host::Voter(Health::Down, false);
     let dead = Host::Voter(Health::Dead, false);
     let safe =
-        |hosts: &[Host], kind, member| model(hosts, PLAIN).observe().still_safe(kind, member);
+        |hosts: &[Host], kind, member| model(hosts, PLAIN).observe().is_still_safe(kind, member);
     assert!(safe(&[up, up, dead], ChangeKind::Remove, 3));
     assert!(!safe(&[up, up, down], ChangeKind::Remove, 3), "the voter is not dead");
     assert!(!safe(&[up, up, dead], ChangeKind::Remove, 2), "the voter is not leaving");

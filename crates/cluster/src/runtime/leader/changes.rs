@@ -1,0 +1,162 @@
+//! Makes one membership change in three steps: open a ticket in the store, send the request to
+//! etcd, and close the ticket. A later round resumes a change whose ticket is still open.
+
+use std::time::Duration;
+
+use super::{MIN_PAUSE, Round, RoundOutcome};
+use crate::etcd_store::Cause;
+use crate::leader::change::{self, TicketOutcome};
+use crate::leader::decide::{Action, RemovalReason};
+use crate::leader::writes::{self, Closing};
+use crate::records::keys::{ChangeKind, ChangeRecord};
+use crate::runtime::{fault, now_seconds};
+use crate::topology::records::Versioned;
+use quorate_base::store::{Store, StoreError};
+
+/// The controller does not act on data older than this.
+const MAX_DATA_AGE: Duration = Duration::from_secs(2);
+/// If a member is removed, and another is added at the same address within one second, etcd
+/// mistakes the new member for the removed one. The controller waits this long before it retries.
+const ADDRESS_REUSE_PAUSE: Duration = Duration::from_millis(1_100);
+
+/// A ticket, and the store revision at which it was opened.
+struct OpenTicket {
+    change: ChangeRecord,
+    revision: i64,
+}
+
+/// Begins the change that the controller has decided on.
+pub(super) async fn begin(round: &Round<'_>, action: Action) -> Result<RoundOutcome, StoreError> {
+    if is_outdated(round) {
+        return Ok(RoundOutcome::Acted);
+    }
+    if let Action::MoveLeader { to } = action {
+        transfer_leadership(round, to).await?;
+        return Ok(RoundOutcome::Follower);
+    }
+
+    let Some(change) = change::ticket(&action, round.topology, &round.agent.host, now_seconds())
+    else {
+        return Ok(RoundOutcome::Idle);
+    };
+    let opened = round.store.txn(writes::open(&change, round.fence)).await?;
+    if opened.applied {
+        fault::change(change.kind, "opened");
+        apply_with_successors(round, OpenTicket { change, revision: opened.revision }).await?;
+    }
+    Ok(RoundOutcome::Acted)
+}
+
+/// Finishes, cancels or retries the change whose ticket has been open for `age`.
+pub(super) async fn resume(
+    round: &Round<'_>,
+    stored: &Versioned<ChangeRecord>,
+    age: Duration,
+) -> Result<RoundOutcome, StoreError> {
+    let ticket = OpenTicket { change: stored.record.clone(), revision: stored.revision };
+    match change::judge(round.topology, &ticket.change, round.input, age) {
+        TicketOutcome::Done(nomination) => {
+            let closing = change::closing(round.topology, &ticket.change, nomination);
+            close_ticket(round, &ticket, change::DONE, closing).await?;
+        }
+        TicketOutcome::CallOff => {
+            close_ticket(round, &ticket, change::CALLED_OFF, Closing::default()).await?;
+        }
+        TicketOutcome::Order => apply_with_successors(round, ticket).await?,
+    }
+    Ok(RoundOutcome::Acted)
+}
+
+/// Makes another voter the leader. If that succeeds, gives up the controller role too.
+async fn transfer_leadership(round: &Round<'_>, successor: u64) -> Result<(), StoreError> {
+    let moved = round.agent.rpc.move_leader(&round.agent.own_url, successor).await;
+    let to = round.topology.host_of(successor);
+    match moved {
+        Ok(()) => {
+            tracing::info!(to, moved = "yes", "handed the leadership to another voter");
+            round.store.txn(writes::release(round.fence)).await?;
+        }
+        Err(error) => {
+            tracing::info!(to, moved = "no", why = error.message, "leadership transfer failed");
+        }
+    }
+    Ok(())
+}
+
+/// Applies a change and those that follow at once: a promotion may add the next learner.
+async fn apply_with_successors(round: &Round<'_>, first: OpenTicket) -> Result<(), StoreError> {
+    let mut ticket = first;
+    while let Some(next) = apply(round, &ticket).await? {
+        ticket = next;
+    }
+    Ok(())
+}
+
+/// Sends a change to etcd and closes its ticket. Returns the next ticket, if one was opened.
+async fn apply(round: &Round<'_>, ticket: &OpenTicket) -> Result<Option<OpenTicket>, StoreError> {
+    if is_outdated(round) {
+        return Ok(None);
+    }
+
+    let change = &ticket.change;
+    let why = RemovalReason::for_log(&change.why);
+    tracing::info!("{} {}: {why}", change.kind.doing(), change.host);
+    let rpc = &round.agent.rpc;
+    let url = &round.agent.own_url;
+    let outcome = match change.kind {
+        ChangeKind::Add => rpc
+            .add_learner(url, &change.peer)
+            .await
+            .map(|(id, members)| Some(change::order(round.topology, change, id, &members))),
+        ChangeKind::Promote => rpc.promote(url, change.member).await.map(|()| None),
+        ChangeKind::Remove => rpc.remove(url, change.member).await.map(|()| None),
+    };
+    let nomination = match outcome {
+        Ok(nomination) => nomination,
+        // An error does not prove that the change failed, so the ticket stays open. The next round
+        // shows whether the membership has changed.
+        Err(error) => {
+            tracing::debug!(why = error.message, "a membership change failed");
+            let is_reused_address = error.cause == Cause::NotFound;
+            let pause = if is_reused_address { ADDRESS_REUSE_PAUSE } else { MIN_PAUSE };
+            tokio::time::sleep(pause).await;
+            return Ok(None);
+        }
+    };
+    fault::change(change.kind, "made");
+
+    // The data of this round may have become too old while the controller waited for etcd.
+    let next = if is_outdated(round) {
+        None
+    } else {
+        change::next(change, round.topology, round.input, now_seconds())
+    };
+    let closing = Closing { next, ..change::closing(round.topology, change, nomination) };
+    close_ticket(round, ticket, change::DONE, closing).await
+}
+
+/// Marks a change as finished, and updates the affected records in the same transaction. Returns
+/// the next ticket, if that transaction has opened one.
+async fn close_ticket(
+    round: &Round<'_>,
+    ticket: &OpenTicket,
+    outcome: &str,
+    closing: Closing,
+) -> Result<Option<OpenTicket>, StoreError> {
+    let history_entry = change::ended(&ticket.change, outcome, now_seconds());
+    let txn = writes::close(&history_entry, ticket.revision, &closing, round.fence);
+    let closed = round.store.txn(txn).await?;
+    fault::change(ticket.change.kind, "closed");
+
+    if closed.applied
+        && let Some(change) = closing.next
+    {
+        fault::change(change.kind, "opened");
+        return Ok(Some(OpenTicket { change, revision: closed.revision }));
+    }
+    Ok(None)
+}
+
+fn is_outdated(round: &Round<'_>) -> bool {
+    round.read_at.elapsed() > MAX_DATA_AGE
+}

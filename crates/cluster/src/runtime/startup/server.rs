@@ -1,0 +1,63 @@
+//! Finds out whether this host can run etcd.
+
+use crate::etcd::flags::Version;
+use crate::runtime::Config;
+use crate::runtime::etcd::process::{self, Found, Program};
+use crate::runtime::state_folder::StateFolder;
+use crate::{StartError, startup};
+
+/// Whether this host can run etcd.
+pub(super) enum Server {
+    /// The host can run this etcd program.
+    Etcd(Program),
+    /// `--no-server` forbids running etcd.
+    Never,
+    /// The host has no usable etcd program. The string says why.
+    Nowhere(String),
+    /// The installed etcd is too new for this host's data, or too old for its cluster. The string
+    /// says what to do.
+    Unfit(String),
+}
+
+impl Server {
+    /// Finds the etcd program and checks its version, at the lowest CPU priority unless
+    /// `is_urgent`. Fails if the user specified a program that is missing or too old.
+    pub(super) async fn find(config: &Config, is_urgent: bool) -> Result<Server, StartError> {
+        if config.flags.no_server {
+            return Ok(Server::Never);
+        }
+        match process::find(config.etcd_path.as_deref(), is_urgent).await? {
+            Found::Program(program) => Ok(Server::Etcd(program)),
+            Found::Nothing(why) => Ok(Server::Nowhere(why)),
+        }
+    }
+
+    /// Converts this value to the input of [`startup::decide`].
+    pub(super) fn kind(&self) -> startup::Server {
+        match self {
+            Server::Etcd(_) => startup::Server::Etcd,
+            Server::Never => startup::Server::Never,
+            Server::Nowhere(_) | Server::Unfit(_) => startup::Server::Nowhere,
+        }
+    }
+}
+
+/// Returns an error message if `program` cannot use the existing data, because the upgrade would
+/// skip a version.
+///
+/// Downgrades are left to etcd. They work as long as another member still runs the older version,
+/// and this function does not know the other members' versions.
+pub(super) fn check_skipped_version(program: &Program, folder: &StateFolder) -> Option<String> {
+    let previous = Version::parse(&folder.identity().etcd?)?;
+    let installed = program.version;
+    if (installed.major, installed.minor) <= (previous.major, previous.minor) {
+        return None;
+    }
+
+    let intermediate = installed.step_before(previous)?;
+    Some(format!(
+        "{} (version {installed}) cannot use data from etcd {previous}. Upgrade in steps, \
+         starting with etcd {intermediate}",
+        program.path.display()
+    ))
+}
