@@ -9,6 +9,7 @@ use lzma_rust2::XzReader;
 use super::error::ArchiveError;
 use super::tar_entries::starts_with_header;
 use super::zstd::ZstdReader;
+use super::padding::skip_padding;
 
 /// `xz -9` needs 65 MiB.
 const XZ_MEMORY_KIB_MAX: u32 = 256 << 10;
@@ -49,16 +50,6 @@ pub(super) fn decompressed<'a>(
     })
 }
 
-/// Skips the zeros with which bsdtar fills its output to a pipe. Returns whether more follows.
-pub(super) fn skip_padding(from: &mut dyn BufRead) -> io::Result<bool> {
-    loop {
-        let buffered = from.fill_buf()?;
-        match buffered.iter().take_while(|byte| **byte == 0).count() {
-            0 => return Ok(!buffered.is_empty()),
-            zeros => from.consume(zeros),
-        }
-    }
-}
 
 /// Reads compressed streams that follow each other. The libraries would take padding for damage.
 struct Members<R, D> {

@@ -13,7 +13,9 @@ use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 
 use super::error::{ArchiveError, Flaw};
-use super::formats::{ArchiveReader, ENTRIES_MAX, RawEntry, RawForm};
+use super::formats::ArchiveReader;
+use super::item::ENTRIES_MAX;
+use super::raw_entry::{RawEntry, RawForm};
 use super::item::{Item, Token};
 use super::patterns::Patterns;
 use super::sparse::is_zeros;

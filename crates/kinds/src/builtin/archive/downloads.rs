@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use ureq::http::Uri;
 
 use super::error::ArchiveError;
-use super::origin::{declared_digest, digest_of};
+use super::digest::{declared_digest, digest_of};
 use super::stored;
 use crate::kind::Context;
 use crate::names::ARCHIVE;

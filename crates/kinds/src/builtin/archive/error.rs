@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use thiserror::Error;
 
-use super::formats::ENTRIES_MAX;
-use super::origin::field_of;
+use super::item::ENTRIES_MAX;
+use super::digest::field_of;
 use crate::kind::default_retry::FailureCause;
 use quorate_base::ident::{shown, shown_up_to};
 use quorate_machine::atomic_write::reason;

@@ -1,6 +1,5 @@
 //! Reads the entries of a tar or zip archive. Its first bytes tell its format.
 
-use std::cell::Cell;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Seek};
 
@@ -17,43 +16,18 @@ use super::tar_entries::TarWalk;
 use super::zstd::ZstdReader;
 use crate::shared::paths::entry::nanoseconds;
 use quorate_machine::cancellation::fail_if_cancelled;
+use super::raw_entry::{ContentLimits, Visitor, buffer_for, RawEntry, RawForm};
 
-/// Each entry takes memory in every run, and each directory takes a watch.
-pub(super) const ENTRIES_MAX: usize = 200_000;
 /// One byte more than the kernel allows for the target of a link.
 const TARGET_BYTES_READ: u64 = 4096;
 
-/// An entry as the archive has it. Nothing in it is checked.
-pub(super) struct RawEntry {
-    /// How many entries come before it.
-    pub(super) number: usize,
-    pub(super) name: Vec<u8>,
-    pub(super) form: RawForm,
-    pub(super) mode: u32,
-    /// In nanoseconds since 1970.
-    pub(super) modified: Option<i64>,
-    pub(super) is_sparse: bool,
-}
 
-pub(super) enum RawForm {
-    File,
-    Directory,
-    Link(Vec<u8>),
-    HardLink(Vec<u8>),
-    Special,
-    Unknown,
-}
 
-/// Gets each entry with its content.
-pub(super) type Visitor<'v> =
-    &'v mut dyn FnMut(RawEntry, &mut dyn BufRead) -> Result<(), ArchiveError>;
 
 /// Reads an archive once, within its limits.
 pub(super) struct ArchiveReader<'a> {
-    bytes_max: u64,
+    limits: ContentLimits,
     cancel: &'a CancellationToken,
-    /// The sizes of all entries so far.
-    bytes: Cell<u64>,
 }
 
 /// Reads until the run is cancelled, and no more than `room` bytes.
@@ -75,7 +49,7 @@ impl Read for Limited<'_> {
 
 impl<'a> ArchiveReader<'a> {
     pub(super) fn new(bytes_max: u64, cancel: &'a CancellationToken) -> Self {
-        ArchiveReader { bytes_max, cancel, bytes: Cell::new(0) }
+        ArchiveReader { limits: ContentLimits::new(bytes_max), cancel }
     }
 
     pub(super) fn each_entry(
@@ -91,24 +65,12 @@ impl<'a> ArchiveReader<'a> {
 
         let from = Box::new(BufReader::with_capacity(BUFFER_BYTES, decompressed(buffered)?));
         let mut stream = Limited { from, room: u64::MAX, cancel: self.cancel };
-        let walk = TarWalk { stream: &mut stream, limits: self };
+        let walk = TarWalk { stream: &mut stream, limits: &self.limits };
         match walk.each_entry(visit) {
             // A zip archive may follow a script or a program that starts it.
             Err(ArchiveError::UnknownFormat) if ends_as_zip(file)? => self.read_zip(file, visit),
             result => result,
         }
-    }
-
-    /// Counts an entry by the size that it claims.
-    pub(super) fn admit(&self, number: usize, size: u64) -> Result<(), ArchiveError> {
-        self.bytes.set(self.bytes.get().saturating_add(size));
-        if number >= ENTRIES_MAX {
-            return Err(ArchiveError::TooMany);
-        }
-        if self.bytes.get() > self.bytes_max {
-            return Err(ArchiveError::TooLarge);
-        }
-        Ok(())
     }
 
     fn read_zip(&self, file: &File, visit: Visitor<'_>) -> Result<(), ArchiveError> {
@@ -118,7 +80,7 @@ impl<'a> ArchiveReader<'a> {
         let mut records = archive.entries(&mut buffer);
         for number in 0.. {
             let Some(record) = records.next_entry().map_err(ArchiveError::damaged)? else { break };
-            self.admit(number, record.uncompressed_size_hint())?;
+            self.limits.admit(number, record.uncompressed_size_hint())?;
             if record.flags().is_encrypted() {
                 return Err(ArchiveError::Encrypted);
             }
@@ -159,10 +121,6 @@ impl<'a> ArchiveReader<'a> {
     }
 }
 
-/// Most entries are small, and a large buffer would be cleared for each of them.
-pub(super) fn buffer_for<R: Read>(size: u64, content: R) -> BufReader<R> {
-    BufReader::with_capacity(size.clamp(1, BUFFER_BYTES as u64) as usize, content)
-}
 
 fn ends_as_zip(file: &File) -> io::Result<bool> {
     let mut buffer = vec![0; RECOMMENDED_BUFFER_SIZE];

@@ -13,6 +13,10 @@
 //! Anything else comes from others, and neither a new release nor the `undo` deletes it.
 
 mod adoption;
+mod tar_extensions;
+mod padding;
+mod raw_entry;
+mod digest;
 mod compression;
 mod contents;
 mod downloads;

@@ -1,25 +1,20 @@
 //! Where an archive comes from, and the digest that it must have.
 
 use std::fs::File;
-use std::io::{self, BufReader, Seek};
 use std::path::{Path, PathBuf};
 
-use ring::digest::{SHA256, SHA512};
 use ureq::http::Uri;
 
 use super::downloads;
 use super::error::ArchiveError;
-use super::item::{BUFFER_BYTES, hash};
 use crate::builtin::file::tree_permissions::unless_gone;
-use crate::kind::fields::{Reader, mistake, text};
+use crate::kind::fields::{Reader, mistake};
 use crate::kind::{Context, FieldError};
-use crate::shared::http::download::{parse_digest_of, read_url};
+use crate::shared::http::download::read_url;
 use crate::shared::paths::entry::open_source;
 use quorate_base::spec::Fields;
+use super::digest::{declared_digest, DIGEST_FIELDS, digest_of};
 
-const SHA512_DIGITS: usize = 128;
-/// The fields for a digest, each with its number of digits.
-const DIGEST_FIELDS: [(&str, usize); 2] = [("sha256", 64), ("sha512", SHA512_DIGITS)];
 
 /// The length of a digest tells its algorithm.
 pub(super) enum Origin {
@@ -92,24 +87,8 @@ impl Origin {
     }
 }
 
-pub(super) fn declared_digest(fields: &Fields) -> Option<String> {
-    let parse = |(field, digits)| parse_digest_of(field, digits, text(fields, field)?);
-    DIGEST_FIELDS.into_iter().find_map(parse)
-}
 
-/// The field that takes such a digest.
-pub(super) fn field_of(digest: &str) -> &'static str {
-    if digest.len() == SHA512_DIGITS { "sha512" } else { "sha256" }
-}
 
-/// The digest of a file, by the algorithm of the `wanted` one. The default is SHA-256.
-pub(super) fn digest_of(mut file: &File, wanted: Option<&str>) -> io::Result<String> {
-    let is_long = wanted.is_some_and(|digest| digest.len() == SHA512_DIGITS);
-    let algorithm = if is_long { &SHA512 } else { &SHA256 };
-    file.rewind()?;
-    let mut content = BufReader::with_capacity(BUFFER_BYTES, file);
-    Ok(hex::encode(hash(algorithm, &mut content, &mut |_| ())?))
-}
 
 fn open_local(path: &Path, digest: Option<&str>) -> Result<File, ArchiveError> {
     let opened = unless_gone(open_source(path)).map_err(ArchiveError::at(path))?;

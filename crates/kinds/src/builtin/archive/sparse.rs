@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{self, ErrorKind, Read, Seek, Write};
 
-use super::tar_entries::{BLOCK_BYTES, TarExtensions};
+use super::tar_extensions::{BLOCK_BYTES, TarExtensions, decimal};
 
 /// A map is held in memory.
 const EXTENTS_MAX: usize = 1 << 20;
@@ -29,10 +29,6 @@ pub(super) fn invalid_map() -> io::Error {
     io::Error::other("the map of a sparse file is invalid")
 }
 
-pub(super) fn decimal(digits: &[u8]) -> io::Result<u64> {
-    let number = str::from_utf8(digits).ok().and_then(|text| text.parse().ok());
-    number.ok_or_else(|| io::Error::other("an extension has an invalid number"))
-}
 
 impl SparseMap {
     pub(super) fn new(file_bytes: u64) -> Self {

@@ -8,11 +8,11 @@ use std::io::{self, ErrorKind, Read};
 use tar::{EntryType, GnuExtSparseHeader, GnuSparseHeader, Header};
 
 use super::error::ArchiveError;
-use super::formats::{ArchiveReader, RawEntry, RawForm, Visitor, buffer_for};
+use super::raw_entry::{ContentLimits, RawEntry, RawForm, Visitor, buffer_for};
 use super::sparse::{self, Extent, FileContent};
 use crate::shared::paths::entry::nanoseconds;
+use super::tar_extensions::{BLOCK_BYTES, TarExtensions};
 
-pub(super) const BLOCK_BYTES: usize = 512;
 /// The long names and the extensions of one entry are held in memory.
 const EXTENSION_BYTES_MAX: u64 = 16 << 20;
 /// tar fills its last record with zeros. `tar -b 4096` makes records of 2 MiB.
@@ -32,48 +32,12 @@ pub(super) fn starts_with_header(bytes: &[u8]) -> bool {
     stored.cksum().is_ok_and(|sum| computed.cksum().ok() == Some(sum))
 }
 
-/// What the entries before a file say about it.
-#[derive(Default)]
-pub(super) struct TarExtensions {
-    /// Keys and values, in the order of the archive.
-    pub(super) records: Vec<(Vec<u8>, Vec<u8>)>,
-    bytes: u64,
-}
 
-impl TarExtensions {
-    pub(super) fn value(&self, key: &str) -> Option<&[u8]> {
-        let (_, value) = self.records.iter().rfind(|(found, _)| found == key.as_bytes())?;
-        (!value.is_empty()).then_some(value)
-    }
-
-    pub(super) fn number(&self, key: &str) -> io::Result<Option<u64>> {
-        self.value(key).map(sparse::decimal).transpose()
-    }
-
-    fn add_name(&mut self, key: &str, data: &[u8]) {
-        let name = data.split(|byte| *byte == 0).next().unwrap_or_default();
-        self.records.push((key.into(), name.into()));
-    }
-
-    /// Each record is `LENGTH KEY=VALUE` and a line break. Only the length tells where it ends.
-    fn add_pax(&mut self, mut data: &[u8]) -> Option<()> {
-        while data.first().is_some_and(|byte| *byte != 0) {
-            let space = memchr::memchr(b' ', data)?;
-            let length = sparse::decimal(&data[..space]).ok()?;
-            let (record, rest) = data.split_at_checked(length.try_into().ok()?)?;
-            let pair = record.get(space + 1..)?.strip_suffix(b"\n")?;
-            let equals = memchr::memchr(b'=', pair)?;
-            self.records.push((pair[..equals].into(), pair[equals + 1..].into()));
-            data = rest;
-        }
-        Some(())
-    }
-}
 
 /// Reads a stream that is no longer compressed.
 pub(super) struct TarWalk<'a> {
     pub(super) stream: &'a mut dyn Read,
-    pub(super) limits: &'a ArchiveReader<'a>,
+    pub(super) limits: &'a ContentLimits,
 }
 
 impl TarWalk<'_> {

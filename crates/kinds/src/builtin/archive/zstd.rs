@@ -5,7 +5,7 @@ use std::io::{self, BufRead, Read};
 use ruzstd::decoding::errors::{FrameDecoderError, ReadFrameHeaderError};
 use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
 
-use super::compression::skip_padding;
+use super::padding::skip_padding;
 
 pub(super) struct ZstdReader<'a> {
     from: Box<dyn BufRead + 'a>,

@@ -6,7 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use super::goal::fits;
+use super::versions::fits;
 
 /// How much of a package is on the host.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]

@@ -9,7 +9,7 @@ use super::command::{Session, excerpt, query};
 use super::database::{Cache, Database, Package, Status, digest, entries, stamp};
 use super::goal::{Goal, Mark, State};
 use super::manager::{Failure, Manager, Offer, Simulation};
-use super::parts::Versions;
+use super::versions::Versions;
 use crate::kind::Watch;
 
 pub(super) mod sources;

@@ -1,7 +1,7 @@
 //! The declared state of one package, and its comparison with the installed packages.
 
 use super::database::{Database, Package};
-use super::parts::{Upgrade, Versions};
+use super::versions::{Upgrade, Versions};
 
 /// The value of the field `state`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,10 +41,6 @@ pub(super) fn is_package_name(name: &str) -> bool {
     name.splitn(2, ':').all(is_word)
 }
 
-/// Whether `version` equals `pattern`, or starts with the text before its final `*`.
-pub(super) fn fits(pattern: &str, version: &str) -> bool {
-    pattern.strip_suffix('*').map_or(pattern == version, |start| version.starts_with(start))
-}
 
 /// A change of what the package manager notes about an installed package.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

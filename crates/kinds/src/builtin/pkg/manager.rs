@@ -1,15 +1,13 @@
-//! What `pkg` needs from a package manager, and which one the host has.
+//! What `pkg` needs from a package manager.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use super::apt::Apt;
 use super::command::Session;
 use super::database::Database;
-use super::dnf::Dnf;
 use super::goal::{Goal, Mark};
-use super::parts::Versions;
+use super::versions::Versions;
 use crate::kind::Watch;
 
 /// What a transaction would do, including its effects on packages that nobody named.
@@ -87,14 +85,3 @@ pub(super) trait Manager: Sync {
     fn mark(&self, mark: Mark, names: &[&str], session: &Session) -> Result<(), String>;
 }
 
-pub(super) fn of_host() -> Result<&'static dyn Manager, String> {
-    if Apt::is_used() {
-        return Ok(&Apt);
-    }
-    if Dnf::is_used() {
-        return Ok(&Dnf);
-    }
-    Err("this host has neither apt nor dnf; install the package with an `exec`, or limit the \
-         resource to other hosts with `hosts`"
-        .to_owned())
-}

@@ -22,6 +22,8 @@ use quorate_machine::source::Source;
 use quorate_machine::systemd;
 
 pub(super) mod apt;
+mod detect;
+mod versions;
 mod command;
 mod companions;
 mod database;
@@ -45,6 +47,7 @@ pub(crate) mod undo;
 
 pub use self::undo::depends_on_other_undos;
 pub(crate) use self::undo::{object, owners};
+use self::versions::Versions;
 
 /// Where package managers have their settings, sources and keys.
 const SOURCE_DIRECTORIES: [&str; 5] =
@@ -153,7 +156,7 @@ fn read(id: &ResourceId, fields: &Fields) -> Result<Goal, Vec<FieldError>> {
         allow_downgrade: reader.flag_or("allowdowngrade", reader.text("source").is_some()),
         allow_untrusted: reader.flag("allowuntrusted"),
         companions: Vec::new(),
-        parts: parts::Versions::new(),
+        parts: Versions::new(),
         upgrades: Vec::new(),
     };
     let mut errors = reader.done(()).err().unwrap_or_default();
@@ -180,7 +183,7 @@ pub(super) async fn await_work_on(
 ) -> bool {
     // The script of a package may have started this agent.
     let is_inside = std::env::var_os("DPKG_MAINTSCRIPT_PACKAGE").is_some();
-    let Some(manager) = manager::of_host().ok().filter(|_| !is_inside) else { return false };
+    let Some(manager) = detect::host_manager().ok().filter(|_| !is_inside) else { return false };
     let files = manager.lock_files();
     let goes_on = || manager.works_on(program, unit_file, was_stopped);
     let waits = locks::holder(&files).is_some() && goes_on();
@@ -193,7 +196,7 @@ pub(super) async fn await_work_on(
 
 /// Waits until no program holds the lock of the package manager.
 pub(super) async fn until_unlocked(cx: &Context) -> Result<(), String> {
-    let files = manager::of_host().map(|manager| manager.lock_files()).unwrap_or_default();
+    let files = detect::host_manager().map(|manager| manager.lock_files()).unwrap_or_default();
     let is_inside = std::env::var_os("DPKG_MAINTSCRIPT_PACKAGE").is_some();
     let goes_on = || !is_inside && locks::holder(&files).is_some();
     tokio::select! {
@@ -207,7 +210,7 @@ pub(super) async fn until_unlocked(cx: &Context) -> Result<(), String> {
 
 /// A digest of the state of a package.
 pub(super) async fn digest_of(name: &str) -> Option<u64> {
-    let manager = manager::of_host().ok()?;
+    let manager = detect::host_manager().ok()?;
     Some(blocking(|| manager.look()).await.ok()?.present(name).map_or(0, database::digest))
 }
 
@@ -215,7 +218,7 @@ impl Vertex {
     /// Whether the resource is to install a package that the host lacks in any version.
     pub fn is_missing_package(&self) -> bool {
         let goal = read(&self.id, &self.fields).ok().filter(|goal| !goal.removes());
-        let database = manager::of_host().and_then(|manager| manager.glance());
+        let database = detect::host_manager().and_then(|manager| manager.glance());
         let (Some(goal), Ok(database)) = (goal, database) else { return false };
         !Goal { state: State::Installed, ..goal }.is_met(&database)
     }
@@ -223,12 +226,12 @@ impl Vertex {
 
 /// A digest of the installed packages. This blocks.
 pub(super) fn installed_digest() -> Option<u64> {
-    Some(manager::of_host().ok()?.look().ok()?.digest)
+    Some(detect::host_manager().ok()?.look().ok()?.digest)
 }
 
 /// The chosen files and directories of the installed packages, each with its package. This blocks.
 pub(super) fn installed_files(is_wanted: &dyn Fn(&str) -> bool) -> Vec<(String, String)> {
-    manager::of_host().map(|manager| manager.files(is_wanted)).unwrap_or_default()
+    detect::host_manager().map(|manager| manager.files(is_wanted)).unwrap_or_default()
 }
 
 #[derive(Debug)]
@@ -266,7 +269,7 @@ impl Pkg {
 impl Resource for Pkg {
     fn watches(&self) -> Vec<Watch> {
         static ROUNDS: LazyLock<Arc<dyn Source>> = LazyLock::new(|| Arc::new(lists::Rounds));
-        let files = manager::of_host().map(|manager| manager.watches()).unwrap_or_default();
+        let files = detect::host_manager().map(|manager| manager.watches()).unwrap_or_default();
         let own = self.file().map(|path| crate::shared::edit::watches(&path)).unwrap_or_default();
         [files, own, vec![Watch::Source(ROUNDS.clone())]].concat()
     }
@@ -284,7 +287,7 @@ impl Resource for Pkg {
 
     fn observe(&self) -> Option<u64> {
         let file = database::stamp(self.file().as_slice());
-        Some(queue::settled_digest(manager::of_host().ok()?) ^ lists::round() ^ file)
+        Some(queue::settled_digest(detect::host_manager().ok()?) ^ lists::round() ^ file)
     }
 
     fn fresh(&self) -> Option<Arc<dyn Resource>> {
@@ -355,7 +358,7 @@ impl Pkg {
 
         let cx = cx.clone();
         blocking(move || {
-            let manager = manager::of_host()?;
+            let manager = detect::host_manager()?;
             goal.companions = companions::find(&goal, &*manager.look()?, &cx);
             goal.companions.retain(|other| manager.supports(other).is_ok());
             if apply {
@@ -367,7 +370,7 @@ impl Pkg {
     }
 
     async fn converge(&self, cx: &Context) -> Result<Outcome, String> {
-        let manager = manager::of_host()?;
+        let manager = detect::host_manager()?;
         manager.supports(&self.goal)?;
         let database = blocking(|| manager.look()).await?;
         let name = &self.goal.name;

@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use super::KIND;
 use super::database::Database;
-use super::goal::{Goal, State, fits};
+use super::goal::{Goal, State};
+use super::versions::{fits, Upgrade, Versions};
 use super::manager::{Manager, Simulation};
 use quorate_base::ident::ResourceId;
 use quorate_machine::atomic_write::{state_file, write_state};
@@ -21,17 +22,7 @@ const VERSION: u32 = 1;
 /// How many upgrades of a package are remembered. The store keeps as many deploys.
 const UPGRADES_KEPT: usize = 50;
 
-/// The version of each package.
-pub(super) type Versions = BTreeMap<String, String>;
 
-/// What one change of a package's version has done to the other installed packages.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Upgrade {
-    /// The spellings of the version that the package had.
-    from: Vec<String>,
-    /// The old and the new version of each other package.
-    parts: BTreeMap<String, [String; 2]>,
-}
 
 #[derive(Serialize, Deserialize)]
 struct StoredUpgrades {

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::database::Database;
-use super::goal::{Goal, State, fits};
+use super::goal::{Goal, State};
+use super::versions::fits;
 use super::manager::{Manager, Offer, Simulation};
 
 /// How many packages or versions an error lists.

@@ -11,9 +11,9 @@ use super::database::Database;
 use super::goal::{Goal, State};
 use super::keys::is_source_list;
 use super::local::PackageFile;
-use super::manager::{self, Manager};
+use super::manager::Manager;
 use super::review::{Rejection, review};
-use super::{KIND, Pkg, downgrade, parts, sources};
+use super::{KIND, Pkg, downgrade, parts, sources, detect};
 use crate::kind::{
     self, Context, Newcomer, PUT_BACK, Patience, Profile, REMOVE, Resource, Room, Stage, Undo,
     UndoEffect, UndoJob, Verb,
@@ -24,6 +24,7 @@ use crate::shared::access::lockout::{Loss, SSH_SERVERS, SUDO, is_server};
 use quorate_base::ident::{ResourceId, listed};
 use quorate_base::spec::{Fields, Value};
 use quorate_machine::atomic_write::blocking;
+use super::versions::Versions;
 
 /// Without these, the host could not receive a correction.
 const VITAL: [&str; 3] = ["quorate", "etcd", "etcd-server"];
@@ -46,7 +47,7 @@ pub(crate) fn owners<'p>(paths: impl Iterator<Item = &'p str>) -> BTreeMap<Strin
     };
     let paths: HashMap<&str, &str> =
         paths.filter(may_be_owned).map(|it| (merged(it), it)).collect();
-    let Some(manager) = manager::of_host().ok().filter(|_| !paths.is_empty()) else {
+    let Some(manager) = detect::host_manager().ok().filter(|_| !paths.is_empty()) else {
         return BTreeMap::new();
     };
     let found = manager.files(&|path| paths.contains_key(merged(path))).into_iter();
@@ -125,7 +126,7 @@ impl Undo for Packages {
         if old.is_some_and(|old| old.contains_key("source")) {
             return None;
         }
-        let manager = manager::of_host().ok()?;
+        let manager = detect::host_manager().ok()?;
         parts::one_way(manager, &goal_with_version(id, new)?, &*manager.look().ok()?)
     }
 
@@ -164,7 +165,7 @@ impl Undo for Packages {
         // A simulation must not see the removal of another package half done.
         static TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
         let _turn = TURN.lock().await;
-        let manager = manager::of_host()?;
+        let manager = detect::host_manager()?;
         let database = blocking(|| manager.look()).await?;
         let id = job.entry.owner.id();
         let name = database.key(id.name());
@@ -205,7 +206,7 @@ fn goal_with_version(id: &ResourceId, fields: &Fields) -> Option<Goal> {
 /// The packages that cannot reach their goals in one transaction, each with the reason. This
 /// blocks.
 fn rejections(goals: &[Goal], dry_run: bool) -> Result<BTreeMap<String, String>, String> {
-    let manager = manager::of_host()?;
+    let manager = detect::host_manager()?;
     let database = manager.look()?;
     let open = Vec::from_iter(goals.iter().filter(|goal| !goal.is_met(&database)));
     let open = parts::complete(manager, &open, &database, dry_run);
@@ -261,7 +262,7 @@ async fn return_to_version(database: &Database, job: &UndoJob) -> Result<UndoEff
 /// An old package is in the way if it conflicts with the new one, or if both may start a service.
 /// It goes only once the new one is downloaded.
 fn is_in_the_way(job: &UndoJob, new: &Newcomer, has_failed: bool) -> Result<bool, String> {
-    let manager = manager::of_host()?;
+    let manager = detect::host_manager()?;
     let database = manager.look()?;
     let id = job.entry.owner.id();
     let old = database.key(id.name());
@@ -298,7 +299,7 @@ fn removal(name: &str) -> Goal {
         allow_downgrade: false,
         allow_untrusted: false,
         companions: Vec::new(),
-        parts: parts::Versions::new(),
+        parts: Versions::new(),
         upgrades: Vec::new(),
     }
 }

@@ -9,7 +9,7 @@ use super::command::{Finished, Session, query};
 use super::database::{Database, digest, entries, stamp};
 use super::goal::{Goal, Mark, State};
 use super::manager::{Failure, Manager, Offer, Simulation};
-use super::parts::Versions;
+use super::versions::Versions;
 use crate::kind::Watch;
 
 mod depends;

@@ -1,0 +1,19 @@
+//! Finds out which package manager the host has.
+
+use super::manager::Manager;
+use super::apt::Apt;
+use super::dnf::Dnf;
+
+
+pub(super) fn host_manager() -> Result<&'static dyn Manager, String> {
+    if Apt::is_used() {
+        return Ok(&Apt);
+    }
+    if Dnf::is_used() {
+        return Ok(&Dnf);
+    }
+    Err("this host has neither apt nor dnf; install the package with an `exec`, or limit the \
+         resource to other hosts with `hosts`"
+        .to_owned())
+}
+
