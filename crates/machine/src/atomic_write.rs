@@ -234,14 +234,6 @@ pub fn await_changes() -> Result<(), String> {
     CHANGES.flush().map_err(|error| format!("cannot sync a change to disk: {}", reason(&error)))
 }
 
-/// The system's error text without the error number that the standard library appends.
-pub fn os_reason(error: &io::Error) -> String {
-    match error.raw_os_error() {
-        Some(code) => Errno::from_raw(code).desc().to_lowercase(),
-        None => error.to_string(),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

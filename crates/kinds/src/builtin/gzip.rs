@@ -10,17 +10,13 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use flate2::{Compression, GzBuilder};
 
-use crate::kind::fields::{Reader, text};
-use crate::kind::{
-    self, Aspect, Conduct, Context, Damage, FieldDef, FieldError, Hints, Kind, KindPaths, Outcome,
-    Pace, Power, Resource, Stays, Watch,
-};
-use crate::shared::paths::generated::converge;
+use crate::kind::fields::Reader;
+use crate::kind::{self, Context, FieldDef, FieldError, Hints, Kind, Outcome, Resource, Watch};
+use crate::shared::paths::generated::{self, converge};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 use quorate_machine::atomic_write::{blocking, reason};
 use quorate_machine::directory;
-use quorate_machine::path::clean;
 
 const FIELDS: &[FieldDef] = &[
     FieldDef::text("path", "absolute path of the compressed file; default: the resource's name")
@@ -38,35 +34,12 @@ const FIELDS: &[FieldDef] = &[
     ),
 ];
 
-const CONDUCT: Conduct = Conduct {
-    // Collecting a `gzip` resource from another host is dangerous, because the resource can read
-    // every file that the agent can read.
-    power: Power::Powerful,
-    retries: |_| Some(Pace::Slow),
-    harm: Damage::NONE,
-    runs_in_container: true,
-};
-
 /// The kind `gzip`.
 pub(super) static KIND: Kind = Kind {
-    places: &["path"],
-    paths: Some(KindPaths::PATH),
     inputs: |_| &["input"],
-    managed_object,
-    aspects,
-    undo: Some(&Stays("an archive stays")),
-    ..Kind::new("gzip", CONDUCT, FIELDS, build)
+    aspects: |_, fields| generated::aspects("gzip", fields),
+    ..generated::kind("gzip", FIELDS, build)
 };
-
-fn managed_object(id: &ResourceId, fields: &Fields) -> Option<String> {
-    Some(clean(text(fields, "path").unwrap_or(id.name())))
-}
-
-fn aspects(_: &ResourceId, fields: &Fields) -> Vec<Aspect> {
-    let mut made = fields.clone();
-    made.remove("path");
-    vec![Aspect::Whole(format!("gzip {made:?}"))]
-}
 
 fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {
     let mut reader = Reader::new(fields);

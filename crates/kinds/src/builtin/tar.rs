@@ -17,20 +17,16 @@ use async_trait::async_trait;
 use nix::errno::Errno;
 use tar::{Builder, EntryType, Header};
 
-use crate::kind::fields::{Reader, text};
-use crate::kind::{
-    self, Aspect, Conduct, Context, Damage, FieldDef, FieldError, Hints, Kind, KindPaths, Outcome,
-    Pace, Power, Resource, Stays, Watch,
-};
+use crate::kind::fields::Reader;
+use crate::kind::{self, Context, FieldDef, FieldError, Hints, Kind, Outcome, Resource, Watch};
 use crate::shared::paths::entry::EntryKind;
-use crate::shared::paths::generated::converge;
+use crate::shared::paths::generated::{self, converge};
 use crate::shared::paths::root::Root;
 use quorate_base::disk::TEMPORARY;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 use quorate_machine::atomic_write::{blocking, reason};
 use quorate_machine::directory::OpenDirectory;
-use quorate_machine::path::clean;
 
 /// The timestamp of every entry in the archive, in seconds since the Unix epoch. It is 1 because
 /// some programs warn about a timestamp of 0.
@@ -54,34 +50,12 @@ const FIELDS: &[FieldDef] = &[
     ),
 ];
 
-const CONDUCT: Conduct = Conduct {
-    // A `tar` resource from another host is dangerous: it can read any file the agent can read.
-    power: Power::Powerful,
-    retries: |_| Some(Pace::Slow),
-    harm: Damage::NONE,
-    runs_in_container: true,
-};
-
 /// The kind `tar`.
 pub(super) static KIND: Kind = Kind {
-    places: &["path"],
-    paths: Some(KindPaths::PATH),
     inputs: |_| &["inputs"],
-    managed_object,
-    aspects,
-    undo: Some(&Stays("an archive stays")),
-    ..Kind::new("tar", CONDUCT, FIELDS, build)
+    aspects: |_, fields| generated::aspects("tar", fields),
+    ..generated::kind("tar", FIELDS, build)
 };
-
-fn managed_object(id: &ResourceId, fields: &Fields) -> Option<String> {
-    Some(clean(text(fields, "path").unwrap_or(id.name())))
-}
-
-fn aspects(_: &ResourceId, fields: &Fields) -> Vec<Aspect> {
-    let mut made = fields.clone();
-    made.remove("path");
-    vec![Aspect::Whole(format!("tar {made:?}"))]
-}
 
 fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {
     let mut reader = Reader::new(fields);

@@ -15,7 +15,7 @@ use crate::shared::paths::entry::{CONTENT_MAX, DirEntry, EntryInfo, Filling, ope
 use crate::shared::paths::job::{FileJob, Trouble};
 use crate::shared::paths::privacy;
 use quorate_base::disk::TEMPORARY;
-use quorate_machine::atomic_write::os_reason;
+use quorate_machine::atomic_write::reason;
 use quorate_machine::{directory, line_end};
 
 /// The source of the wanted content.
@@ -229,7 +229,7 @@ fn lacking(role: &str, path: &Path, error: &io::Error) -> Trouble {
         ErrorKind::NotFound => Trouble::Lacking(format!(
             "the {role} {path} does not exist; create it, or name another one"
         )),
-        _ => Trouble::Failed(format!("cannot read the {role} {path}: {}", os_reason(error))),
+        _ => Trouble::Failed(format!("cannot read the {role} {path}: {}", reason(error))),
     }
 }
 

@@ -29,7 +29,7 @@ use crate::shared::paths::private_content::{self, PathFacts, Written};
 use crate::shared::paths::root::Root;
 use crate::shared::paths::snapshot::link_token;
 use quorate_base::disk::Survives;
-use quorate_machine::atomic_write::{os_reason, unlinked};
+use quorate_machine::atomic_write::{reason, unlinked};
 use quorate_machine::confine::ConfinedPath;
 use quorate_machine::directory::{OpenDirectories, OpenDirectory, missing};
 use quorate_machine::obstacle::remedy;
@@ -111,7 +111,7 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &FileJob<'a>) -> Result<Out
     let mut material = Material::gather(&wanted.body, job)?;
     let ids = resolve(wanted).map_err(Trouble::Lacking)?;
     let cannot_look = |error: io::Error| {
-        let text = format!("cannot access {name}: {}", os_reason(&error));
+        let text = format!("cannot access {name}: {}", reason(&error));
         if Unsteady::is(&error) { Trouble::Raced(text) } else { Trouble::Failed(text) }
     };
     let mut way = find_way(job.at(path), job.directories).map_err(cannot_look)?;
@@ -632,7 +632,7 @@ fn explain(path: &Path, name: &impl Display, action: &Action, error: &io::Error)
     {
         return format!("{failed} {name}: {reason}");
     }
-    format!("{failed} {name}: {}{}", os_reason(error), remedy(path, error))
+    format!("{failed} {name}: {}{}", reason(error), remedy(path, error))
 }
 
 /// The error message for the first ancestor of `path` that is missing or is not a directory.

@@ -23,7 +23,7 @@ use crate::shared::paths::job::{FileJob, Trouble};
 use crate::shared::paths::root::{ENTRIES_MAX, Root};
 use crate::shared::paths::snapshot::{digest_of, link_token};
 use quorate_base::disk::Survives;
-use quorate_machine::atomic_write::os_reason;
+use quorate_machine::atomic_write::reason;
 use quorate_machine::confine::ConfinedPath;
 use quorate_machine::directory::missing;
 use quorate_machine::own_moves::MoveAnnouncer;
@@ -52,7 +52,7 @@ impl Source {
                 "the source {shown} is not a directory; name a directory. To copy a single file, \
                  remove the final slash from `source` and from the resource's path"
             )),
-            _ => Trouble::Failed(format!("cannot read the source {shown}: {}", os_reason(&error))),
+            _ => Trouble::Failed(format!("cannot read the source {shown}: {}", reason(&error))),
         };
         let mut root = Root::source(path).map_err(cannot)?;
         let mode = fs::metadata(path).map_err(cannot)?.mode();
@@ -554,7 +554,7 @@ fn explain(base: &Path, step: &Step, error: &io::Error, job: &FileJob<'_>) -> Tr
 /// Converts an I/O error into a [`Trouble`]. Some errors suggest that another program changed the
 /// tree at the same time. These errors become [`Trouble::Raced`], which makes the caller try again.
 fn failed(path: &Path, doing: &str, error: &io::Error) -> Trouble {
-    let text = format!("cannot {doing} {}: {}", path.display(), os_reason(error));
+    let text = format!("cannot {doing} {}: {}", path.display(), reason(error));
     let raced = [Errno::ENOENT, Errno::ENOTDIR, Errno::EEXIST, Errno::ENOTEMPTY, Errno::ELOOP];
     match error.raw_os_error() {
         Some(code) if raced.contains(&Errno::from_raw(code)) => Trouble::Raced(text),

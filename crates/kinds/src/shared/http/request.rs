@@ -13,7 +13,7 @@ use ureq::{Agent, Body, Error};
 use super::download::server_of;
 use super::route;
 use super::tls_failure::{self, Trust};
-use quorate_machine::atomic_write::os_reason;
+use quorate_machine::atomic_write::reason;
 
 /// The limit of curl.
 const REDIRECTS_MAX: usize = 50;
@@ -118,7 +118,7 @@ pub(crate) fn explain(error: &Error, trust: Trust<'_>) -> String {
         Error::StatusCode(code) => format!("the server answered with status {code}; check `url`"),
         Error::HostNotFound => "the name of the server is unknown; check `url`".to_owned(),
         Error::Timeout(_) => "the server does not answer; try again".to_owned(),
-        Error::Io(error) => format!("{}; check `url` and the network", os_reason(error)),
+        Error::Io(error) => format!("{}; check `url` and the network", reason(error)),
         Error::ConnectionFailed => "cannot connect; check `url` and the network".to_owned(),
         Error::TooManyRedirects | Error::RedirectFailed | Error::BadUri(_) => {
             "the server's redirects lead nowhere; check `url`".to_owned()

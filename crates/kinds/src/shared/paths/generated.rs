@@ -1,4 +1,4 @@
-//! Keeps a file equal to the output of a function, as `gzip` and `tar` need it.
+//! What `gzip` and `tar` share: both keep a file equal to the output of a function.
 
 use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::MetadataExt;
@@ -6,10 +6,41 @@ use std::path::Path;
 
 use tokio_util::sync::CancellationToken;
 
-use crate::kind::{Context, Outcome};
+use crate::kind::fields::text;
+use crate::kind::{
+    Aspect, Build, Conduct, Context, Damage, FieldDef, Kind, KindPaths, Outcome, Pace, Power, Stays,
+};
+use quorate_base::spec::Fields;
 use quorate_machine::atomic_write::{Comparison, open, reason, replace, unlinked};
 use quorate_machine::confine::ConfinedPath;
 use quorate_machine::free_space::DiskFull;
+use quorate_machine::path::clean;
+
+const CONDUCT: Conduct = Conduct {
+    // A resource from another host is dangerous: it can read any file that the agent can read.
+    power: Power::Powerful,
+    retries: |_| Some(Pace::Slow),
+    harm: Damage::NONE,
+    runs_in_container: true,
+};
+
+/// Describes a kind that generates the file at its `path`.
+pub(crate) const fn kind(name: &'static str, fields: &'static [FieldDef], build: Build) -> Kind {
+    Kind {
+        places: &["path"],
+        paths: Some(KindPaths::PATH),
+        managed_object: |id, fields| Some(clean(text(fields, "path").unwrap_or(id.name()))),
+        undo: Some(&Stays("an archive stays")),
+        ..Kind::new(name, CONDUCT, fields, build)
+    }
+}
+
+/// Describes the content of the file by the kind and the fields that generate it.
+pub(crate) fn aspects(kind: &str, fields: &Fields) -> Vec<Aspect> {
+    let mut recipe = fields.clone();
+    recipe.remove("path");
+    vec![Aspect::Whole(format!("{kind} {recipe:?}"))]
+}
 
 /// Updates a file if its content differs from the output of the callback `fill`. The callback may
 /// run twice and must write the same data both times. A newly created file is readable only by its

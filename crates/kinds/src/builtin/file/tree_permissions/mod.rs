@@ -24,7 +24,7 @@ use crate::shared::paths::mode::Mode;
 use crate::shared::paths::root::{ENTRIES_MAX, Root};
 use quorate_base::disk::CHANGES;
 use quorate_base::ident::{counted, shown};
-use quorate_machine::atomic_write::os_reason;
+use quorate_machine::atomic_write::reason;
 use quorate_machine::cancellation::fail_if_cancelled;
 use quorate_machine::directory::missing;
 use quorate_machine::permissions::{Ids, MODE_MASK, WantedPermissions, differences};
@@ -153,7 +153,7 @@ impl TreeModes {
     ) -> Result<Option<String>, Trouble> {
         let whole = |below: &Path| shown(&path.join(below).to_string_lossy());
         let failed = |action: &str, below: &Path, error| {
-            Trouble::Failed(format!("cannot {action} {}: {}", whole(below), os_reason(&error)))
+            Trouble::Failed(format!("cannot {action} {}: {}", whole(below), reason(&error)))
         };
         let unreadable = |error| failed("list", Path::new(""), error);
         let mut root = place.enter().and_then(Root::of).map_err(unreadable)?;
