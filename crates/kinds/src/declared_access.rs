@@ -1,4 +1,6 @@
-//! Says what a declared resource would do to the ways into its host.
+//! Finds out how a declared resource would change who can log in to its host.
+//!
+//! The gate in `quorate_engine` uses the answer to prevent a lockout.
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -1,19 +1,20 @@
-//! The names that code outside a kind needs for it, and the marks that only the agent can set.
+//! The names of kinds and fields that code outside their own module needs.
 
-/// The name of the kind.
+/// The kind that unpacks a tar or zip archive into a directory.
 pub const ARCHIVE: &str = "archive";
 
-/// The name of the kind.
+/// The kind that checks whether a service is healthy.
 pub const PROBE: &str = "probe";
 
+/// The kind of the resources that come from Puppet's catalog.
 pub const PUPPET: &str = "puppet";
 
 /// Marks the fields of a `value` whose text is secret, and the values that it sends. No file and no
 /// export can set it.
 pub const SECRET: &str = "(secret)";
 
-/// The kind of a `Step`. No file can declare it.
+/// The kind of an `UndoStep`. No graph file can declare it.
 pub const UNDO: &str = "undo";
 
-/// The field of a step that names the kind of its first entry.
+/// The field of an undo step that names the kind of its first ledger entry.
 pub const UNDONE_KIND: &str = "kind";

@@ -1,11 +1,8 @@
-//! Decides whether a change needs confirmation, from what it does.
+//! Holds the changes of declared resources that need confirmation.
 //!
-//! Whatever causes a change, it is first described as a [`Risk`], and [`needs_confirmation`] then
-//! judges its [`Consequence`]. The [`Trigger`] decides only what counts as confirmed already. A
-//! command asks its user, and a host that has nobody to ask holds the change.
-//!
-//! `crate::undo` brings the undos of a host to the gate, and `guard` its declared resources.
-//! `grants` tells the guard which of those would give a revoked access back.
+//! `quorate_kinds::risk` decides which changes those are. A command can ask its user, but an agent
+//! has nobody to ask, so its `guard` keeps the change pending. `grants` tells the guard which
+//! resources would restore revoked access. `crate::undo::confirmation` does the same job for undos.
 
 mod grants;
 mod guard;

@@ -26,17 +26,17 @@ pub fn add(graph: &mut Graph) -> Vec<String> {
     let pair = |(from, to): (usize, usize)| (managed[from].id.clone(), managed[to].id.clone());
     let is_declared = |ends: &(usize, usize)| graph.edges.contains_key(&pair(*ends));
     wanted.extend(related.iter().map(|edge| edge.ends).filter(|ends| !is_declared(ends)));
-    let named = || wanted.iter().map(|(from, to)| (managed[*from].id, managed[*to].id));
+    let wanted_ids = || wanted.iter().map(|(from, to)| (managed[*from].id, managed[*to].id));
     // Edges from directories alone cannot form a cycle, because each leads to a longer path, and
     // none starts at an edit.
     let can_have_cycle = !graph.edges.is_empty() || !related.is_empty();
-    let tangles = if can_have_cycle { Tangles::of(graph, named()) } else { Tangles::default() };
+    let tangles = if can_have_cycle { Tangles::of(graph, wanted_ids()) } else { Tangles::default() };
     let mut before: BTreeMap<&ResourceId, Vec<&ResourceId>> = BTreeMap::new();
     for (from, to) in graph.edges.keys().filter(|(from, to)| tangles.share(from, to)) {
         before.entry(to).or_default().push(from);
     }
     let (mut left_out, mut made) = (Vec::new(), Vec::with_capacity(wanted.len()));
-    for (ends, (parent, id)) in wanted.iter().zip(named()) {
+    for (ends, (parent, id)) in wanted.iter().zip(wanted_ids()) {
         if tangles.share(parent, id) {
             let back = (id.clone(), parent.clone());
             if graph.edges.contains_key(&back) || runs_before(&before, id, parent) {

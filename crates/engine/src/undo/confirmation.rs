@@ -1,4 +1,4 @@
-//! Brings the undos of a host to the gate, and holds those that lack their confirmation.
+//! Holds the undos that need confirmation, until an operator has given it.
 //!
 //! A fingerprint from before the resource was last declared does not count, so that an old
 //! confirmation cannot delete new data.

@@ -1,12 +1,15 @@
 //! Decides what a host undoes, from its ledger and its graph.
 //!
-//! The [`Undoer`] makes every decision, from the `inputs`. For that, `coverage` finds the resource
-//! that still claims a part, and `owners` describes it for the ledger. `plan` gives each entry its
-//! fate, with `collected` for the entries of exports, and `sharing` for those of other sites.
-//! `consent` holds an undo that the gate stops. `steps` turns the due
-//! entries into resources, and `order` places them in the graph, with what `progress` knows about
-//! the runs so far. `revisions` has the changes to the ledger that follow from runs and from an
-//! operator. `plain` spares a plan the entries that no deploy has touched.
+//! The [`Undoer`] makes every decision, from the `inputs`:
+//!
+//! 1. `coverage` finds the resource that still claims a part, and `owners` describes that resource
+//!    for the ledger.
+//! 2. `plan` gives each entry its fate. It asks `collected` about the entries of exports, `sharing`
+//!    about those of other sites, and `confirmation` whether an undo must wait for an operator.
+//!    `plain` lets it skip the entries that no deploy has touched.
+//! 3. `steps` turns the due entries into resources, and `order` places them in the graph, using
+//!    what `progress` knows about the runs so far.
+//! 4. `revisions` has the changes to the ledger that follow from runs and from an operator.
 
 mod collected;
 pub mod confirmation;
@@ -35,5 +38,5 @@ pub use self::progress::{Progress, RunResults, failing};
 pub use self::steps::steps;
 pub use self::undoer::{Effect, Event, Inputs, Undoer};
 
-/// How many resources a host undoes at once without a permission.
+/// How many resources a host undoes at once without confirmation.
 pub const LIMIT: usize = 10;

@@ -56,12 +56,12 @@ pub(super) static KIND: Kind = Kind {
     managed_object,
     aspects,
     flapping_cause,
-    consents,
+    consents: needed_allowances,
     undo: Some(&Stays("a key in the store stays")),
     ..Kind::new("kv", CONDUCT, FIELDS, build)
 };
 
-fn consents(_: &Fields, whole: &Fields) -> crate::kind::NeededAllowances {
+fn needed_allowances(_: &Fields, whole: &Fields) -> crate::kind::NeededAllowances {
     let risk = "a `kv` resource without a value deletes its key";
     let deletes = !whole.contains_key("value");
     Vec::from_iter(deletes.then(|| (Allowance::Remove, risk.to_owned())))

@@ -1,7 +1,7 @@
 //! The resource kinds. Each has its own file or folder, which declares everything about it.
 //!
-//! To add a kind, write its module and list it in [`all`]. `edit`, `lines` and `validate` are
-//! shared by the kinds that edit a part of a file.
+//! To add a kind, write its module and list it in [`all`]. The interface of a kind is in
+//! `crate::kind`, and the code that several kinds use is in `crate::shared`.
 
 pub(crate) mod account;
 pub(crate) mod archive;

@@ -62,12 +62,12 @@ fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Fiel
     let path = reader.path_or_name("path", id.name());
     let choices = [("gnu", Format::Gnu), ("ustar", Format::Ustar)];
     let format = reader.choice("format", &choices, Format::Gnu);
-    let inputs = named(reader.absolutes("inputs"), &path, &mut reader);
+    let inputs = inputs_by_name(reader.absolutes("inputs"), &path, &mut reader);
     reader.done(Arc::new(Tar { path, inputs, format }) as Arc<dyn Resource>)
 }
 
 /// Returns a map from each input's name in the archive to the input's path.
-fn named(paths: Vec<PathBuf>, archive: &Path, reader: &mut Reader) -> BTreeMap<OsString, PathBuf> {
+fn inputs_by_name(paths: Vec<PathBuf>, archive: &Path, reader: &mut Reader) -> BTreeMap<OsString, PathBuf> {
     let mut inputs = BTreeMap::new();
     if paths.is_empty() && !reader.has("inputs") {
         let message = "an archive needs `inputs`".to_owned();

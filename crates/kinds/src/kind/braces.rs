@@ -10,7 +10,7 @@ const USE_LANGUAGE: &str = "to turn on templates, add `language: 3` as the first
 /// Adds a warning for each such place in a resource that this host applies.
 pub(crate) fn in_local(kind: &Kind, id: &ResourceId, fields: &Fields, found: &mut Vec<FieldError>) {
     each_place(kind, id, fields, |field| {
-        let message = format!("{NOT_REPLACED} {} of a local resource", named(field));
+        let message = format!("{NOT_REPLACED} {} of a local resource", describe_field(field));
         found.push(FieldError { field, message, help: Some(USE_LANGUAGE.to_owned()) });
     });
 }
@@ -29,7 +29,7 @@ pub(crate) fn in_export(
     }
     if export.hidden {
         each_place(kind, id, fields, |field| {
-            let message = format!("{NOT_REPLACED} {} of an export", named(field));
+            let message = format!("{NOT_REPLACED} {} of an export", describe_field(field));
             found.push(FieldError { field, message, help: Some(USE_LANGUAGE.to_owned()) });
         });
     }
@@ -50,7 +50,7 @@ fn each_place(
     }
 }
 
-fn named(field: Option<&str>) -> String {
+fn describe_field(field: Option<&str>) -> String {
     field.map_or_else(|| "the name".to_owned(), |field| format!("the `{field}`"))
 }
 

@@ -1,24 +1,24 @@
-//! What is lost when a resource of a kind is removed or undone. Previews and the question for
-//! consent both read this declaration.
+//! Declares the destructive effects of removing or undoing a resource of a kind. Both the previews
+//! and the request for confirmation read this declaration.
 
 use super::str_field;
 use quorate_base::spec::Fields;
 
-/// What a resource keeps on its host, if losing it or getting it back needs consent.
+/// What a resource keeps on its host, if losing it or getting it back needs confirmation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stake {
-    /// It is harmful to stop or unmount it.
+    /// Stopping or unmounting it is destructive.
     Service,
-    /// It is harmful to remove it.
+    /// Removing it is destructive.
     Package,
-    /// It is harmful to bring it back after a removal.
+    /// Bringing it back after a removal restores access to the host.
     Account,
     /// Like an account, but an undo reverses its removal, and a new key replaces the one with its
     /// name.
     Key,
 }
 
-/// The harm that a kind can do. In the texts, `{name}` stands for the name of the resource.
+/// The destructive effects of a kind. In the texts, `{name}` stands for the name of the resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Damage {
     /// `None` if announcing a loss is enough.

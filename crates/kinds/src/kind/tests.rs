@@ -56,7 +56,7 @@ fn collected_tree_or_pattern_needs_consent() {
     ] {
         let kind = exportable().find(|it| it.name == kind).unwrap();
         let needs = (kind.consents)(&fields, &fields);
-        assert_eq!(Vec::from_iter(needs.into_iter().map(|(consent, _)| consent)), [needed]);
+        assert_eq!(Vec::from_iter(needs.into_iter().map(|(allowance, _)| allowance)), [needed]);
     }
 }
 

@@ -1,12 +1,9 @@
-//! What all kinds share in order to undo their changes.
+//! The ledger: a host's record of how each object was before the agent managed it.
 //!
-//! At its first run, a resource tells the `recorder` how it has found each part that it manages.
-//! The `file` keeps these entries. When no resource claims a part any more, a `step` hands the
-//! entry back to its kind's [`Undo`]. The module `quorate_engine::undo` decides when that happens,
-//! from the `profile` that the kind gives. An undo spares what `needs` finds. An object that is in
-//! the way of a new resource goes and returns in a `replacement`. An old line or setting gives
-//! way to a new one in a single write, the `swap`. A dry run of a step gives a `forecast`,
-//! which names the `past` that returns. A `settled` file is read only as far as necessary.
+//! At its first run, a resource tells the `recorder` the old state of each part that it manages,
+//! such as the mode of a file. That makes an `entry`, which `file` stores. A `settled` file is read
+//! only as far as necessary. When no resource claims a part any more, `quorate_engine::undo`
+//! decides whether to undo it, and `crate::steps` hands the entry back to the undo of its kind.
 //!
 //! An undo is not always the exact reverse. That of a created user also takes its groups away, and
 //! that of a package leaves its dependencies installed.

@@ -1,10 +1,10 @@
-//! What several kinds share. Each folder uses only those before it in this list.
+//! The code that several kinds share.
 //!
-//! - `lines` splits a text into lines, and `http` fetches a URL.
+//! - `lines` splits a string into lines, and `http` fetches a URL.
 //! - `paths` reads and changes one path.
-//! - `validate` lets a command judge a change.
+//! - `validate` lets a command test a change.
 //! - `edit` changes a part of a file.
-//! - `access` finds the changes that lock the administrators out, or that let somebody back in.
+//! - `access` finds the changes that lock the administrators out, or that restore revoked access.
 
 pub mod access;
 pub(crate) mod edit;

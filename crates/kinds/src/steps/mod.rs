@@ -1,9 +1,9 @@
 //! Runs the undos that the engine has planned.
 //!
-//! A `step` hands the entries of one resource back to the undo of their kind, and a dry run of it gives
-//! a `forecast`. An object that is in the way of a new resource is removed, and restored after a
-//! failure, by a `replacement`. An old line or setting gives way to a new one in a single write, the
-//! `swap`.
+//! A `step` hands the ledger entries of one resource back to the undo of their kind, and its dry
+//! run gives a `forecast`. A `replacement` removes an object that is in the way of a new resource,
+//! and restores it if that resource fails. A `swap` exchanges an old line or setting for a new one
+//! in a single write.
 
 mod batch;
 mod effects;

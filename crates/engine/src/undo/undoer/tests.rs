@@ -18,7 +18,7 @@ const ROLLED_BACK: Fate = Fate::Due(Reason::Rollback);
 
 type Change = fn(&mut Host);
 
-/// A host on which deploy 2 has run `exec[db]`. Deploy 3 drops it, with consent to its `undocmd`.
+/// A host on which deploy 2 has run `exec[db]`. Deploy 3 drops it, and confirms its `undocmd`.
 #[derive(Default)]
 struct Host {
     undoer: Undoer,

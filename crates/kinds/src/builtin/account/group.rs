@@ -34,7 +34,7 @@ const CONDUCT: Conduct = Conduct {
 pub(crate) static KIND: Kind = Kind {
     inverse: super::inverse,
     subject: super::subject,
-    consents: super::consents,
+    consents: super::needed_allowances,
     unblocks: true,
     undo: Some(&Stays("a group keeps its ID")),
     foreign_fields: FOREIGN_FIELDS,

@@ -229,7 +229,7 @@ fn subject(id: &ResourceId, _: &Fields) -> Option<String> {
     Some(id.name().to_owned())
 }
 
-fn consents(given: &Fields, _: &Fields) -> NeededAllowances {
+fn needed_allowances(given: &Fields, _: &Fields) -> NeededAllowances {
     let risk = "`state: absent` removes an account on this host";
     let removes = text(given, "state") == Some("absent");
     Vec::from_iter(removes.then(|| (Allowance::Remove, risk.to_owned())))

@@ -69,7 +69,7 @@ pub(crate) static KIND: Kind = Kind {
     sealable: &["password"],
     inverse: super::inverse,
     subject: super::subject,
-    consents: super::consents,
+    consents: super::needed_allowances,
     unblocks: true,
     undo: Some(&super::undo::Users),
     other_names: "account",

@@ -27,7 +27,7 @@ use crate::builtin::file::tree_permissions::unless_gone;
 use crate::kind::Context;
 use crate::ledger::digest;
 use crate::ledger::snapshot::Snapshot;
-use crate::shared::paths::entry::{DirEntry, EntryInfo, EntryKind, pour};
+use crate::shared::paths::entry::{DirEntry, EntryInfo, EntryKind, copy_with_holes};
 use crate::shared::paths::root::Root;
 use crate::shared::paths::snapshot::digest_of;
 use quorate_base::disk::{CHANGES, Places};
@@ -281,7 +281,7 @@ impl KeptPath {
         let EntryInfo { bytes, modified, attributes, .. } = EntryInfo::of_file(&from)?;
         make_folder()?;
         let mut to = File::options().write(true).create_new(true).mode(0o600).open(copy)?;
-        pour(&mut from, &mut to, bytes, &cx.cancel)?;
+        copy_with_holes(&mut from, &mut to, bytes, &cx.cancel)?;
 
         let sha256 = digest_of(File::open(copy)?)?;
         let extended = ExtendedAttributes::of(&from)?;

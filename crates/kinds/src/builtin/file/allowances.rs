@@ -1,4 +1,4 @@
-//! The consents that a collect rule needs for the risky fields of a `file`.
+//! The allowances that a collect rule needs for the risky fields of a `file`.
 
 use super::fields::sets_tree_rights;
 use crate::kind::{NeededAllowances, str_field};
@@ -6,6 +6,7 @@ use crate::shared::paths::mode::Mode;
 use quorate_base::spec::rule::Allowance;
 use quorate_base::spec::{Fields, Value};
 
+/// `given` has the fields that the exporting host chose, and `all` also has those of the rule.
 pub(super) fn needed(given: &Fields, all: &Fields) -> NeededAllowances {
     let flag = |name: &str| given.get(name) == Some(&Value::Bool(true));
     let mut needs = Vec::new();

@@ -159,7 +159,7 @@ impl Intent<'_> {
         Ok(())
     }
 
-    /// Fails if the run would replace what `once` has protected. With consent, the entry has
+    /// Fails if the run would replace what `once` has protected. Once confirmed, the entry has
     /// already passed to the new declaration.
     fn spare_work_of_others(&self, entry: &Entry) -> Result<(), String> {
         let (now, _) = Snapshot::at(self.place).map_err(|error| self.unreadable(&error))?;

@@ -73,7 +73,7 @@ pub(crate) static KIND: Kind = Kind {
     paths: Some(KindPaths::FILE),
     sealable: &["content"],
     inverse,
-    consents,
+    consents: needed_allowances,
     subject,
     managed_object,
     aspects,
@@ -95,7 +95,7 @@ fn inverse(fields: &Fields) -> Option<Fields> {
     Some(inverse)
 }
 
-fn consents(given: &Fields, _: &Fields) -> NeededAllowances {
+fn needed_allowances(given: &Fields, _: &Fields) -> NeededAllowances {
     let searches = ["regexp", "marker"].into_iter().filter(|name| given.contains_key(name));
     searches.map(|name| (Allowance::Remove, format!("`{name}` can remove other lines"))).collect()
 }

@@ -345,7 +345,7 @@ impl<'a> DirEntry<'a> {
                 .map_err(|error| DiskFull::needing(content.len() as u64, error)),
             Filling::Download(download, cancel) => download.write_to(&mut file, cancel),
             Filling::File { file: source, bytes, cancel } => {
-                pour(source, &mut file, bytes, cancel).map_err(|error| {
+                copy_with_holes(source, &mut file, bytes, cancel).map_err(|error| {
                     // The copy has the holes of its source.
                     let space = source.metadata().map_or(0, |found| found.blocks() * BLOCK);
                     DiskFull::needing(space.min(bytes), error)
@@ -406,7 +406,7 @@ impl<'a> DirEntry<'a> {
         selinux::label_entry(self.dir, self.name, self.name)?;
         self.chown(ids)?;
         let found = || Ok(fstatat(self.dir, self.name, AtFlags::AT_SYMLINK_NOFOLLOW)?.st_mode);
-        let mode = mode.map_or_else(|| usual(first, found), |mode| Ok(Some(mode)))?;
+        let mode = mode.map_or_else(|| mode_under_usual_umask(first, found), |mode| Ok(Some(mode)))?;
         mode.map_or(Ok(()), |mode| self.set_mode(mode))
     }
 
@@ -419,7 +419,7 @@ impl<'a> DirEntry<'a> {
         fchownat(self.dir, self.name, uid, gid, AtFlags::AT_SYMLINK_NOFOLLOW)?;
         let found = fstatat(self.dir, self.name, AtFlags::AT_SYMLINK_NOFOLLOW)?;
         let same = |wanted: Option<u32>, found| wanted.is_none_or(|wanted| wanted == found);
-        stuck("owner or group", same(ids.uid, found.st_uid) && same(ids.gid, found.st_gid))
+        ensure_stored("owner or group", same(ids.uid, found.st_uid) && same(ids.gid, found.st_gid))
     }
 
     /// Sets the mode of this entry, which must not be a link. The entry is opened with `O_PATH`,
@@ -432,7 +432,7 @@ impl<'a> DirEntry<'a> {
         }
         let inode = format!("/proc/self/fd/{}", handle.as_raw_fd());
         fs::set_permissions(inode, Permissions::from_mode(mode & MODE_MASK))?;
-        stuck("mode", handle.metadata()?.mode() & MODE_MASK == mode & MODE_MASK)
+        ensure_stored("mode", handle.metadata()?.mode() & MODE_MASK == mode & MODE_MASK)
     }
 
     /// Removes this entry, which must not be a directory.
@@ -470,7 +470,7 @@ pub(crate) fn is_ours_alone(rights: WantedPermissions) -> bool {
 /// Fails if the file system accepted a new owner or mode, but did not store it. The parameter
 /// `same` says whether the stored value equals the wanted one. Without this check, the resource
 /// would repeat the change forever.
-pub(crate) fn stuck(what: &str, same: bool) -> io::Result<()> {
+pub(crate) fn ensure_stored(what: &str, same: bool) -> io::Result<()> {
     if same {
         return Ok(());
     }
@@ -483,7 +483,7 @@ pub(crate) fn stuck(what: &str, same: bool) -> io::Result<()> {
 /// Copies the rest of the file `from` into the file `to`. The copy starts at the current read
 /// position. The remaining data must be exactly `bytes` long, or the function fails. Holes in a
 /// sparse file are preserved.
-pub(crate) fn pour(
+pub(crate) fn copy_with_holes(
     from: &mut File,
     to: &mut File,
     bytes: u64,
@@ -496,7 +496,7 @@ pub(crate) fn pour(
         fail_if_cancelled(cancel)?;
         let mut part = left.min(COPY_CHUNK);
         if has_holes {
-            let (hole, data) = stretch(from, left)?;
+            let (hole, data) = measure_section(from, left)?;
             if hole > 0 {
                 let length = to.seek(SeekFrom::Current(hole.cast_signed()))?;
                 to.set_len(length)?;
@@ -516,7 +516,7 @@ pub(crate) fn pour(
 
 /// Measures the next section of a sparse file. The parameter `left` is the maximum length, in
 /// bytes. For a hole, seeks past it and returns `(length, 0)`. For data, returns `(0, length)`.
-fn stretch(file: &mut File, left: u64) -> io::Result<(u64, u64)> {
+fn measure_section(file: &mut File, left: u64) -> io::Result<(u64, u64)> {
     let start = file.stream_position()?;
     let end = start + left;
     let seek = |to| match rustix::fs::seek(&*file, to) {
@@ -588,7 +588,7 @@ fn finish(
         }
     }
     let found = || Ok(file.metadata()?.mode());
-    let mode = mode.map_or_else(|| usual(first, found), |mode| Ok(Some(mode)))?;
+    let mode = mode.map_or_else(|| mode_under_usual_umask(first, found), |mode| Ok(Some(mode)))?;
     mode.map_or(Ok(()), |mode| file.set_permissions(Permissions::from_mode(mode & MODE_MASK)))
 }
 
@@ -598,7 +598,7 @@ fn finish(
 ///
 /// The caller applies the result with `chmod`. Returns `None` if the umask is already 022, or if a
 /// default ACL determined the permissions.
-fn usual(first: Mode, found: impl FnOnce() -> io::Result<u32>) -> io::Result<Option<u32>> {
+fn mode_under_usual_umask(first: Mode, found: impl FnOnce() -> io::Result<u32>) -> io::Result<Option<u32>> {
     let mask = umask();
     if mask == USUAL_MASK {
         return Ok(None);
@@ -706,7 +706,7 @@ mod tests {
             }
             source.rewind().unwrap();
             let mut copy = File::create(&to).unwrap();
-            pour(&mut source, &mut copy, size, &cancel).unwrap();
+            copy_with_holes(&mut source, &mut copy, size, &cancel).unwrap();
             let disk = |file: &File| file.metadata().unwrap().blocks() * BLOCK;
             assert!(disk(&copy) <= disk(&source) + (1 << 20), "{written:?}");
             assert!(fs::read(&from).unwrap() == fs::read(&to).unwrap(), "{written:?}");
@@ -721,14 +721,14 @@ mod tests {
         let cancel = CancellationToken::new();
         for (bytes, whole) in [(5, true), (4, false), (6, false), (0, false)] {
             let mut source = File::open(&from).unwrap();
-            let poured = pour(&mut source, &mut File::create(&to).unwrap(), bytes, &cancel);
-            assert!(poured.as_ref().err().is_none_or(Unsteady::is), "{poured:?}");
-            assert_eq!(poured.is_ok(), whole, "{bytes}");
+            let copied = copy_with_holes(&mut source, &mut File::create(&to).unwrap(), bytes, &cancel);
+            assert!(copied.as_ref().err().is_none_or(Unsteady::is), "{copied:?}");
+            assert_eq!(copied.is_ok(), whole, "{bytes}");
         }
         cancel.cancel();
         let mut source = File::open(&from).unwrap();
-        let poured = pour(&mut source, &mut File::create(&to).unwrap(), 5, &cancel);
-        assert!(poured.unwrap_err().to_string().contains("cancelled"));
-        assert!(stuck("mode", true).is_ok() && stuck("mode", false).is_err());
+        let copied = copy_with_holes(&mut source, &mut File::create(&to).unwrap(), 5, &cancel);
+        assert!(copied.unwrap_err().to_string().contains("cancelled"));
+        assert!(ensure_stored("mode", true).is_ok() && ensure_stored("mode", false).is_err());
     }
 }

@@ -1,7 +1,8 @@
-//! The field `validate` of `file`, `line` and `setting`: a command judges each change.
+//! The field `validate` of `file`, `line` and `setting`: a command tests each change.
 //!
-//! With `%s`, it judges the temporary file before the rename. Without `%s`, it judges the files in
-//! place: see `set`, and `pending` for the way back.
+//! With `%s`, the command tests the temporary file before the rename. Without `%s`, it tests the
+//! files in place: `set` runs it once for all resources with that command, and `pending` restores
+//! the old files if it fails.
 
 mod complaint;
 mod pending;

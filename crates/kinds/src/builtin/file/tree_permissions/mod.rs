@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::overrides::Overrides;
 use crate::kind::refreshes::await_records;
-use crate::shared::paths::entry::{DirEntry, EntryInfo, EntryKind, stuck};
+use crate::shared::paths::entry::{DirEntry, EntryInfo, EntryKind, ensure_stored};
 use crate::shared::paths::job::{FileJob, Trouble};
 use crate::shared::paths::mode::Mode;
 use crate::shared::paths::root::{ENTRIES_MAX, Root};
@@ -64,13 +64,13 @@ impl Member {
             let flags = AtFlags::AT_EMPTY_PATH | AtFlags::AT_SYMLINK_NOFOLLOW;
             fchownat(&handle, "", uid.map(Uid::from_raw), gid.map(Gid::from_raw), flags)?;
             let now = handle.metadata()?;
-            stuck("owner", uid.is_none_or(|uid| uid == now.uid()))?;
-            stuck("group", gid.is_none_or(|gid| gid == now.gid()))?;
+            ensure_stored("owner", uid.is_none_or(|uid| uid == now.uid()))?;
+            ensure_stored("group", gid.is_none_or(|gid| gid == now.gid()))?;
         }
         if let Some(mode) = mode.filter(|_| !now.is_symlink()) {
             let inode = format!("/proc/self/fd/{}", handle.as_raw_fd());
             fs::set_permissions(inode, Permissions::from_mode(mode))?;
-            stuck("mode", handle.metadata()?.mode() & MODE_MASK == mode)?;
+            ensure_stored("mode", handle.metadata()?.mode() & MODE_MASK == mode)?;
         }
         Ok(())
     }
