@@ -30,7 +30,8 @@ pub fn add(graph: &mut Graph) -> Vec<String> {
     // Edges from directories alone cannot form a cycle, because each leads to a longer path, and
     // none starts at an edit.
     let can_have_cycle = !graph.edges.is_empty() || !related.is_empty();
-    let tangles = if can_have_cycle { Tangles::of(graph, wanted_ids()) } else { Tangles::default() };
+    let tangles =
+        if can_have_cycle { Tangles::of(graph, wanted_ids()) } else { Tangles::default() };
     let mut before: BTreeMap<&ResourceId, Vec<&ResourceId>> = BTreeMap::new();
     for (from, to) in graph.edges.keys().filter(|(from, to)| tangles.share(from, to)) {
         before.entry(to).or_default().push(from);

@@ -1,17 +1,19 @@
-//! Compiles a graph from two inputs: a parsed graph file (`Program`) and the resources collected
-//! from other hosts.
+//! Compiles the graph of one host from its program and its collected resources.
 //!
-//! If a collected resource has a mistake, the graph still compiles. That resource is left out and
-//! reported.
+//! The *program* lists the resources and edges that the site declares for this host. *Collected*
+//! resources are exports of other hosts that a collect rule has selected. Each resource becomes a
+//! *vertex*, and the finished graph goes to the scheduler.
+//!
+//! A mistake in the program fails the compilation. A mistake in a collected resource does not: that
+//! resource is left out and reported.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::program::{Collected, EdgeSpec, Program, ResourceSpec};
-use super::{Edge, EdgeOrigin, Graph, automatic_edges, cycle, sets};
+use super::{Edge, EdgeOrigin, Graph, automatic_edges, cycle, packages, sets, written_order};
 use quorate_base::diag::{self, Diagnostic};
 use quorate_base::ident::ResourceId;
-use quorate_base::spec::ReceiveSpec;
 use quorate_kinds::kind::{FieldError, Kind, Origin, Resource, Vertex};
 use quorate_kinds::{builtin, names};
 
@@ -40,19 +42,21 @@ pub fn compile_with(
     program: &Program,
     collected: &[Collected],
 ) -> Result<Compiled, Vec<Diagnostic>> {
-    compile_kinds(kinds, program, collected).map(|(compiled, _)| compiled)
+    let (compiled, _invalid) = build_graph(kinds, program, collected)?;
+    Ok(compiled)
 }
 
-/// Like [`compile`], but also returns the messages that report an invalid resource. The
+/// Like [`compile`], but also returns those of the messages that report an invalid resource. The
 /// other messages report a resource that is ignored on purpose.
 pub fn compile_counting(
     program: &Program,
     collected: &[Collected],
 ) -> Result<(Compiled, Vec<String>), Vec<Diagnostic>> {
-    compile_kinds(builtin::all(), program, collected)
+    build_graph(builtin::all(), program, collected)
 }
 
-fn compile_kinds(
+/// Returns the compiled graph, and the messages about invalid collected resources.
+fn build_graph(
     kinds: &[&Kind],
     program: &Program,
     collected: &[Collected],
@@ -60,38 +64,56 @@ fn compile_kinds(
     let mut compiled = Compiled::default();
     compiled.graph.name.clone_from(&program.name);
     compiled.graph.default_locks.clone_from(&program.default_locks);
+
+    // Cycles and invalid resources are reported together, so that the user can fix all at once.
     let stated = stated_edges(program);
     let mut mistakes = cycle::declared_cycles(&stated);
-    let here = |spec: &&ResourceSpec| !spec.export.as_ref().is_some_and(|export| export.hidden);
-    // Build the map of vertices with `Iterator::collect`. This uses less memory than inserting the
-    // vertices one by one.
-    let built = program.resources.iter().filter(here).filter_map(|spec| {
-        let vertex = local_vertex(kinds, spec).map_err(|found| mistakes.extend(found)).ok()?;
-        Some((spec.id.clone(), Arc::new(vertex)))
-    });
-    compiled.graph.vertices = built.collect();
+    compiled.graph.vertices = build_local_vertices(kinds, program, &mut mistakes);
     if !mistakes.is_empty() {
         diag::sort(&mut mistakes);
         return Err(mistakes);
     }
-    let mut invalid = Vec::new();
-    // The exports of Puppet go to its compiler.
-    for one in collected.iter().filter(|it| it.id.kind() != names::PUPPET) {
-        if let Err(left_out) = add_collected(kinds, &mut compiled.graph, one) {
-            if let LeftOut::Invalid(message) = &left_out {
-                invalid.push(message.clone());
-            }
-            let (LeftOut::Ignored(message) | LeftOut::Invalid(message)) = left_out;
-            compiled.messages.push(message);
-        }
-    }
-    compiled.graph.edges = declared_edges(&stated, &compiled.graph.vertices);
-    compiled.notes = automatic_edges::add(&mut compiled.graph);
-    super::written_order::add(&mut compiled.graph, program.resources.iter().map(|spec| &spec.id));
-    let between = sets::add_sets(&mut compiled.graph);
-    let mistakes = sets::errors(program, &compiled.graph, &between);
-    super::packages::add(&mut compiled.graph);
+
+    // Collected resources come second, because a local resource with the same name wins.
+    let invalid = add_collected_vertices(kinds, collected, &mut compiled);
+
+    // The declared edges come first, because a later edge is skipped if it would close a cycle.
+    let graph = &mut compiled.graph;
+    graph.edges = merge_declared_edges(&stated, &graph.vertices);
+    compiled.notes = automatic_edges::add(graph);
+    written_order::add(graph, program.resources.iter().map(|spec| &spec.id));
+
+    // Resources with the same `validate` command form a set, which changes as a whole.
+    let set_conflicts = sets::add_sets(graph);
+    let mistakes = sets::errors(program, graph, &set_conflicts);
+
+    // The edges of packages come last, so that they displace no others.
+    packages::add(graph);
+
     if mistakes.is_empty() { Ok((compiled, invalid)) } else { Err(mistakes) }
+}
+
+/// Returns the resources of the program that this host applies. It only exports the others (`@@`).
+fn local_resources(program: &Program) -> impl Iterator<Item = &ResourceSpec> {
+    program.resources.iter().filter(|spec| spec.export.as_ref().is_none_or(|export| !export.hidden))
+}
+
+/// Builds a vertex for each valid local resource, and adds the errors of the others to `mistakes`.
+fn build_local_vertices(
+    kinds: &[&Kind],
+    program: &Program,
+    mistakes: &mut Vec<Diagnostic>,
+) -> BTreeMap<ResourceId, Arc<Vertex>> {
+    // Collecting into the map uses less memory than inserting the vertices one by one.
+    local_resources(program)
+        .filter_map(|spec| match local_vertex(kinds, spec) {
+            Ok(vertex) => Some((spec.id.clone(), Arc::new(vertex))),
+            Err(errors) => {
+                mistakes.extend(errors);
+                None
+            }
+        })
+        .collect()
 }
 
 /// Builds the vertex for a resource that the graph file declares.
@@ -99,13 +121,13 @@ pub(super) fn local_vertex(
     kinds: &[&Kind],
     spec: &ResourceSpec,
 ) -> Result<Vertex, Vec<Diagnostic>> {
-    let resource = without_memory(spec.built_with(kinds)?);
-    let receive = |(field, one): (&String, &ReceiveSpec)| (field.clone(), one.receive.clone());
+    let resource = without_run_state(spec.built_with(kinds)?);
+    let receives = spec.receives.iter().map(|(field, recv)| (field.clone(), recv.receive.clone()));
     Ok(Vertex {
         id: spec.id.clone(),
         fields: spec.fields.clone(),
         meta: spec.meta.clone(),
-        receives: spec.receives.iter().map(receive).collect(),
+        receives: receives.collect(),
         origin: Origin::Local,
         resource,
     })
@@ -114,7 +136,7 @@ pub(super) fn local_vertex(
 /// Returns the resource without any state from earlier runs. In a new graph, every resource starts
 /// without state. [`Graph::keep`] then replaces each unchanged resource with its instance from the
 /// previous graph. That instance still has its state.
-fn without_memory(resource: Arc<dyn Resource>) -> Arc<dyn Resource> {
+fn without_run_state(resource: Arc<dyn Resource>) -> Arc<dyn Resource> {
     resource.fresh().unwrap_or(resource)
 }
 
@@ -122,40 +144,67 @@ fn without_memory(resource: Arc<dyn Resource>) -> Arc<dyn Resource> {
 enum LeftOut {
     /// A local resource has the same name, or the kind is unknown.
     Ignored(String),
+    /// Its fields have mistakes, or its name was collected twice.
     Invalid(String),
 }
 
-fn add_collected(kinds: &[&Kind], graph: &mut Graph, one: &Collected) -> Result<(), LeftOut> {
-    let from: Vec<&str> = one.from.iter().map(|host| host.as_str()).collect();
-    let from = from.join(", ");
-    let refuse = |why: &str| {
-        Err(LeftOut::Invalid(format!("XC07 {} from {from} is not applied: {why}", one.id)))
-    };
-    if let Some(present) = graph.vertices.get(&one.id) {
-        return match present.origin {
-            Origin::Local => Err(LeftOut::Ignored(format!(
-                "XC02 {} from {from} is ignored, because a local resource has the same name",
-                one.id
-            ))),
-            Origin::Collected { .. } => {
-                refuse("a resource with this kind and name was already collected")
+/// Adds the collected resources to the graph, or a message for each that is left out. Returns a
+/// copy of the messages about invalid resources.
+fn add_collected_vertices(
+    kinds: &[&Kind],
+    collected: &[Collected],
+    compiled: &mut Compiled,
+) -> Vec<String> {
+    let mut invalid = Vec::new();
+    for resource in collected {
+        // The exports of Puppet go to its own compiler.
+        if resource.id.kind() == names::PUPPET {
+            continue;
+        }
+        match add_collected_vertex(kinds, &mut compiled.graph, resource) {
+            Ok(()) => {}
+            Err(LeftOut::Ignored(message)) => compiled.messages.push(message),
+            Err(LeftOut::Invalid(message)) => {
+                invalid.push(message.clone());
+                compiled.messages.push(message);
             }
-        };
+        }
     }
-    if !kinds.iter().any(|kind| kind.name() == one.id.kind()) {
+    invalid
+}
+
+fn add_collected_vertex(
+    kinds: &[&Kind],
+    graph: &mut Graph,
+    collected: &Collected,
+) -> Result<(), LeftOut> {
+    let id = &collected.id;
+    let hosts: Vec<&str> = collected.from.iter().map(|host| host.as_str()).collect();
+    let hosts = hosts.join(", ");
+    let invalid =
+        |reason: &str| LeftOut::Invalid(format!("XC07 {id} from {hosts} is not applied: {reason}"));
+
+    if let Some(existing) = graph.vertices.get(id) {
+        return Err(match existing.origin {
+            Origin::Local => LeftOut::Ignored(format!(
+                "XC02 {id} from {hosts} is ignored, because a local resource has the same name"
+            )),
+            Origin::Collected { .. } => {
+                invalid("a resource with this kind and name was already collected")
+            }
+        });
+    }
+    if !kinds.iter().any(|kind| kind.name() == id.kind()) {
         return Err(LeftOut::Ignored(format!(
-            "XC12 {} from {from} is ignored: this version of quorate does not know its kind",
-            one.id
+            "XC12 {id} from {hosts} is ignored: this version of quorate does not know its kind"
         )));
     }
-    let vertex = match collected_vertex(kinds, one) {
-        Ok(vertex) => vertex,
-        Err(mistakes) => {
-            let why: Vec<String> = mistakes.into_iter().map(|mistake| mistake.message).collect();
-            return refuse(&why.join("; "));
-        }
-    };
-    graph.vertices.insert(one.id.clone(), Arc::new(vertex));
+
+    let vertex = collected_vertex(kinds, collected).map_err(|mistakes| {
+        let reasons: Vec<String> = mistakes.into_iter().map(|mistake| mistake.message).collect();
+        invalid(&reasons.join("; "))
+    })?;
+    graph.vertices.insert(id.clone(), Arc::new(vertex));
     Ok(())
 }
 
@@ -163,56 +212,58 @@ fn add_collected(kinds: &[&Kind], graph: &mut Graph, one: &Collected) -> Result<
 /// empty if the resource's kind is unknown.
 pub(super) fn collected_vertex(
     kinds: &[&Kind],
-    one: &Collected,
+    collected: &Collected,
 ) -> Result<Vertex, Vec<FieldError>> {
     Ok(Vertex {
-        id: one.id.clone(),
-        fields: one.fields.clone(),
-        meta: one.meta.clone(),
+        id: collected.id.clone(),
+        fields: collected.fields.clone(),
+        meta: collected.meta.clone(),
         receives: BTreeMap::new(),
-        origin: Origin::Collected { from: one.from.clone(), within: one.within.clone() },
-        resource: without_memory(one.built_with(kinds)?),
+        origin: Origin::Collected {
+            from: collected.from.clone(),
+            within: collected.within.clone(),
+        },
+        resource: without_run_state(collected.built_with(kinds)?),
     })
 }
 
 /// Returns the edges listed under `edges`, plus an edge from sender to receiver for each `recv`.
 pub fn stated_edges(program: &Program) -> Vec<EdgeSpec> {
-    let hidden = |spec: &ResourceSpec| spec.export.as_ref().is_some_and(|export| export.hidden);
-    let receivers = program.resources.iter().filter(|spec| !hidden(spec));
-    let implied = receivers.flat_map(|spec| {
-        spec.receives.values().map(|one| EdgeSpec {
-            name: None,
-            from: one.receive.from.clone(),
-            to: spec.id.clone(),
-            notify: false,
-            from_span: one.from_span,
-            to_span: one.span,
-        })
-    });
-    program.edges.iter().cloned().chain(implied).collect()
+    let mut edges = program.edges.to_vec();
+    for receiver in local_resources(program) {
+        for recv in receiver.receives.values() {
+            edges.push(EdgeSpec {
+                name: None,
+                from: recv.receive.from.clone(),
+                to: receiver.id.clone(),
+                notify: false,
+                from_span: recv.from_span,
+                to_span: recv.span,
+            });
+        }
+    }
+    edges
 }
 
-/// Returns each declared edge that connects two resources in the graph. An edge is left out while
-/// one of its resources has not been collected yet.
-///
-/// Edges with the same `from` and `to` are duplicates, and are merged into one edge. If any
-/// duplicate has the `notify` flag, the merged edge gets the flag too. An edge can have an optional
-/// `name`. The merged edge takes its name from the first duplicate that has a name.
-fn declared_edges(
+/// Turns the stated edges into those of the graph, which has at most one edge for each pair of
+/// resources. A merged edge notifies if any of its duplicates does, and takes the first name.
+fn merge_declared_edges(
     stated: &[EdgeSpec],
     vertices: &BTreeMap<ResourceId, Arc<Vertex>>,
 ) -> BTreeMap<(ResourceId, ResourceId), Edge> {
-    let mut edges: BTreeMap<(ResourceId, ResourceId), Edge> = BTreeMap::new();
+    let mut edges = BTreeMap::new();
     for spec in stated {
+        // An edge may name a resource that has not been collected yet.
         if !vertices.contains_key(&spec.from) || !vertices.contains_key(&spec.to) {
             continue;
         }
+
         let edge = edges.entry((spec.from.clone(), spec.to.clone())).or_insert_with(|| Edge {
             notify: false,
             origin: EdgeOrigin::Declared,
             name: None,
         });
-        // A probe checks again after each change before it.
+        // A probe checks again after each change of a predecessor, even without `notify`.
         edge.notify |= spec.notify || spec.to.kind() == names::PROBE;
         if edge.name.is_none() {
             edge.name.clone_from(&spec.name);

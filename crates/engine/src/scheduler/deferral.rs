@@ -10,7 +10,7 @@ impl Engine {
     /// Replaces `Event::Finished`, and takes effect with the next step. Returns false if the vertex
     /// has left the graph; that event is then still needed.
     pub fn defer(&mut self, vertex: &VertexId, run: RunId) -> bool {
-        let Some(at) = self.find(vertex) else { return false };
+        let Some(at) = self.slot_of_vertex(vertex) else { return false };
         let slot = &mut self.slots[at];
         let ended = match &slot.phase {
             Phase::Running(current) if current.id == run => **current,
@@ -23,21 +23,20 @@ impl Engine {
         slot.routine_check = false;
         slot.retries.is_default_run = false;
         slot.deferred_reasons = ended.covered_reasons;
-        self.mark(at);
+        self.mark_for_update(at);
         true
     }
 
     /// Whether the resource waits for [`Engine::run_again`].
     pub fn is_deferred(&self, id: &ResourceId) -> bool {
-        self.position(id)
-            .is_some_and(|at| self.slots[at].deferred_reasons >= self.slots[at].reasons)
+        self.slot_of(id).is_some_and(|at| self.slots[at].deferred_reasons >= self.slots[at].reasons)
     }
 
     /// Lets a deferred resource run with the next step. Returns whether it was deferred.
     pub fn admit(&mut self, id: &ResourceId) -> bool {
-        let Some(at) = self.position(id).filter(|_| self.is_deferred(id)) else { return false };
+        let Some(at) = self.slot_of(id).filter(|_| self.is_deferred(id)) else { return false };
         self.slots[at].deferred_reasons = 0;
-        self.mark(at);
+        self.mark_for_update(at);
         true
     }
 
@@ -45,21 +44,21 @@ impl Engine {
     /// resources can become due together, and none starts before its predecessors.
     pub fn run_again(&mut self, now: Timestamp, id: &ResourceId) {
         if !self.admit(id)
-            && let Some(at) = self.position(id)
+            && let Some(at) = self.slot_of(id)
         {
-            self.touched(now, &self.slots[at].id.clone());
+            self.handle_watch_event(now, &self.slots[at].id.clone());
         }
     }
 
     /// Whether any version of the resource runs, or is going to.
     pub fn has_run_ahead(&self, id: &ResourceId) -> bool {
-        let state = self.position(id).map(|at| self.slots[at].derive());
+        let state = self.slot_of(id).map(|at| self.slots[at].derive());
         matches!(state, Some(State::Pending | State::Running)) || self.removed_runs.contains_key(id)
     }
 
     /// Whether a resource is going to run, or has begun its run after the last one of `earlier`.
     pub fn runs_after(&self, id: &ResourceId, earlier: &ResourceId) -> bool {
-        let (Some(own), Some(earlier)) = (self.position(id), self.position(earlier)) else {
+        let (Some(own), Some(earlier)) = (self.slot_of(id), self.slot_of(earlier)) else {
             return false;
         };
         match self.slots[own].derive() {
@@ -71,6 +70,6 @@ impl Engine {
 
     /// Whether the resource is busy, or may get a refresh from one that is.
     pub fn is_unfinished(&self, id: &ResourceId) -> bool {
-        self.position(id).is_some_and(|at| self.slots[at].gate == SuccessorGate::Waiting)
+        self.slot_of(id).is_some_and(|at| self.slots[at].gate == SuccessorGate::Waiting)
     }
 }

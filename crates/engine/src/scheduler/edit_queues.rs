@@ -93,7 +93,7 @@ impl Engine {
             for (place, &at) in members.iter().enumerate() {
                 self.edits.seats.insert(at, Seat { queue, place });
                 self.slots[at].awaits_edit = true;
-                self.mark(at);
+                self.mark_for_update(at);
             }
             self.edits.queues.push(FileQueue { members, ..FileQueue::default() });
         }
@@ -136,7 +136,7 @@ impl Engine {
 
     /// Starts a vertex. An edit takes the next ones of its file along, as far as they are ready.
     pub(super) fn start_with_next_edits(&mut self, now: Timestamp, at: usize) {
-        self.start(now, at);
+        self.start_run(now, at);
         let Some(&Seat { queue, mut place }) = self.edits.seats.get(&at) else { return };
         if place < self.edits.queues[queue].next_place {
             self.edits.queues[queue].has_written = false;
@@ -150,7 +150,7 @@ impl Engine {
             if !slot.may_run_in_group() || !slot.awaits_only_its_file() {
                 break;
             }
-            self.start(now, member);
+            self.start_run(now, member);
             place = next;
         }
         self.edits.queues[queue].next_place = place + 1;

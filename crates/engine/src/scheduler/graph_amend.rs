@@ -46,7 +46,7 @@ impl Engine {
         }
         for at in changed {
             self.commands.push(Command::Watch(self.slots[*at].id.clone()));
-            self.mark(*at);
+            self.mark_for_update(*at);
         }
     }
 

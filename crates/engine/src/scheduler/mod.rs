@@ -1,18 +1,19 @@
-//! The scheduler. [`Engine::step`] takes the time and one event, and returns the commands that the
-//! agent has to carry out.
+//! The scheduler: decides when resources are watched, run and cancelled, and when the graph has
+//! converged.
 //!
-//! The engine decides when resources are watched, run and cancelled, and when the graph has
-//! converged. It reads no clock and does no I/O. The agent answers the engine's commands with
-//! events, in any order. A late event does no harm: the engine ignores events about a vertex or run
-//! that no longer exists.
+//! The agent passes each event to [`Engine::step`], starting with a compiled graph, and carries out
+//! the commands that it gets back. The engine itself reads no clock and does no I/O. Events may
+//! arrive in any order, because the engine ignores those about a vertex or run that no longer
+//! exists.
 //!
-//! Most steps visit only the vertices that the event affects, not the whole graph. Each vertex
-//! keeps counts of its unfinished and its failed predecessors. When a vertex changes, only its
-//! successors need to update their counts.
+//! A *vertex* is one resource in the graph, and its *slot* holds its state. A *refresh* is a run
+//! that a change of a predecessor has triggered. A *routine check*, such as a poll, is a run that
+//! should find nothing to change, so it does not delay convergence.
 
 pub mod brake;
 mod convergence;
 mod deferral;
+mod edges;
 mod edit_queues;
 mod event;
 mod graph_amend;
@@ -20,10 +21,13 @@ mod graph_change;
 mod locks;
 mod phase;
 mod rate_limit;
+mod refreshes;
 mod rejections;
 mod retry;
 mod rule_places;
 mod run_end;
+mod run_start;
+mod slots;
 #[cfg(test)]
 mod tests;
 mod timeouts;
@@ -39,6 +43,7 @@ use self::convergence::ConvergenceTimer;
 use self::edit_queues::EditQueues;
 pub use self::event::{Command, Event, Options, RunId, Timestamp, VertexId};
 use self::locks::Locks;
+use self::rejections::Rejections;
 use self::rule_places::RulePlaces;
 pub use self::run_end::timeout_message;
 use self::run_end::{RemovedVertex, RunEnd};
@@ -54,7 +59,7 @@ use quorate_kinds::kind::Vertex;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mode {
     /// As soon as a vertex is ready, the engine starts it.
-    Going,
+    Active,
     /// The engine starts no new run until it is resumed.
     Paused,
     /// The engine is shutting down and starts no new run. The flag `hurried` means that the
@@ -82,10 +87,14 @@ pub struct Engine {
     /// The unfinished runs of removed vertices. The key is the resource. A new vertex for the same
     /// resource waits for the old run, so that a resource never has two runs at once.
     removed_runs: BTreeMap<ResourceId, RemovedVertex>,
+    /// The semaphores of `meta.sema`, and the vertices that wait for them.
     locks: Locks,
+    /// Lets the edits of each file run in order.
     edits: EditQueues,
+    /// Tracks the vertices that wait for the first result of a collect rule.
     rules: RulePlaces,
-    rejections: rejections::Rejections,
+    /// The changes that were put back after a failed validation.
+    rejections: Rejections,
     /// The slots that the newest graph has added or replaced.
     newest_slots: Vec<usize>,
     timers: Timers,
@@ -128,13 +137,13 @@ impl Engine {
             edits: EditQueues::default(),
             rules: RulePlaces::default(),
             newest_slots: Vec::new(),
-            rejections: BTreeMap::new(),
+            rejections: Rejections::new(),
             timers: Timers::default(),
             tally: Tally::default(),
             limited_retries: 0,
             routine_checks: 0,
             check_found_work: false,
-            mode: Mode::Going,
+            mode: Mode::Active,
             complete: true,
             convergence: ConvergenceTimer::new(options.converged_after),
             inherited_refreshes: BTreeSet::new(),
@@ -144,243 +153,132 @@ impl Engine {
         }
     }
 
-    /// Restores the refreshes that were still pending before the agent restarted. A pair `(a, b)`
-    /// means that resource `a` has changed and resource `b` has yet to be refreshed. The engine
-    /// refreshes `b` as soon as it gets a graph in which `a` notifies `b`.
-    pub fn inherit_refreshes(&mut self, refreshes: Vec<(ResourceId, ResourceId)>) {
-        self.inherited_refreshes.extend(refreshes);
-    }
-
-    /// Discards the refreshes from [`Engine::inherit_refreshes`] that have not been delivered yet.
-    pub fn drop_inherited_refreshes(&mut self) {
-        self.inherited_refreshes.clear();
-    }
-
-    /// Returns the pending refreshes. A pair `(a, b)` means that resource `a` has notified resource
-    /// `b`, and `b` has not started a run since then.
-    pub fn unhandled_refreshes(&self) -> Vec<(ResourceId, ResourceId)> {
-        let of = |slot: &VertexState| {
-            let to = slot.id.resource.clone();
-            slot.unhandled_refreshes()
-                .map(move |from| (from.clone(), to.clone()))
-                .collect::<Vec<_>>()
-        };
-        self.slots.iter().flat_map(of).chain(self.inherited_refreshes.iter().cloned()).collect()
-    }
-
-    /// Returns the resources that have notified `to` since its last successful run.
-    pub fn notifiers_of(&self, to: &ResourceId) -> impl Iterator<Item = &ResourceId> {
-        self.position(to).into_iter().flat_map(|at| self.slots[at].refreshes.keys())
-    }
-
     /// Handles one event and returns the resulting commands, which the agent must carry out in
     /// order.
     pub fn step(&mut self, now: Timestamp, event: Event) -> Vec<Command> {
+        // Handling an event only marks the affected vertices. Their states are brought up to date
+        // afterwards, because all further steps depend on those states.
+        self.handle_event(now, event);
+        self.follow_rules();
+        self.update_states(now);
+        self.start_next_edits();
+
+        // The agent learns that the engine has work again before it gets the runs for that work.
+        if !self.is_shutting_down() {
+            self.update_convergence(now);
+        }
+        if self.mode == Mode::Active {
+            self.start_ready_vertices(now);
+        }
+        self.finish_shutdown_if_idle();
+
+        // This comes last, because starting a run can set a timer for its deadline.
+        self.request_wake_up();
+        std::mem::take(&mut self.commands)
+    }
+
+    fn handle_event(&mut self, now: Timestamp, event: Event) {
         match event {
             Event::Graph(graph) => self.replace_graph(now, graph),
-            Event::Watching { vertex, error } => self.watching(&vertex, error),
-            Event::Touched(vertex) => self.touched(now, &vertex),
-            Event::Written(vertex) => self.written(now, &vertex),
+            Event::Watching { vertex, error } => self.handle_watch_result(&vertex, error),
+            Event::Touched(vertex) => self.handle_watch_event(now, &vertex),
+            Event::Written(vertex) => self.handle_foreign_write(now, &vertex),
             Event::Finished { vertex, run, result, sent } => {
-                self.finished(now, RunEnd { vertex, run, result, sent });
+                self.handle_run_end(now, RunEnd { vertex, run, result, sent });
             }
             Event::Due => self.due(now),
             Event::Revive => self.revive(),
-            Event::Pause if self.mode == Mode::Going => self.mode = Mode::Paused,
-            Event::Resume if self.mode == Mode::Paused => self.mode = Mode::Going,
+            Event::Pause if self.mode == Mode::Active => self.mode = Mode::Paused,
+            Event::Resume if self.mode == Mode::Paused => self.mode = Mode::Active,
             Event::Pause | Event::Resume => {}
             Event::Complete(complete) => self.complete = complete,
             Event::Stop => self.stop(),
             Event::Hurry => self.hurry(),
         }
-        self.follow_rules();
-        self.update_states(now);
-        self.start_next_edits();
-        let open = matches!(self.mode, Mode::Going | Mode::Paused);
-        if open {
-            if std::mem::take(&mut self.check_found_work) {
-                self.convergence.restart(now, &mut self.commands);
+    }
+
+    fn handle_watch_result(&mut self, vertex: &VertexId, error: Option<String>) {
+        let Some(index) = self.slot_of_vertex(vertex) else { return };
+        let slot = &mut self.slots[index];
+        match error {
+            Some(error) => slot.watch = Watch::Broken(error),
+            None => {
+                // Run the vertex, since its resource may have changed while no watch was active.
+                slot.add_reason();
+                slot.watch = Watch::Armed;
             }
-            let idle = self.graph.is_some()
-                && self.complete
-                && self.is_quiescent()
-                && self.awaiting_rules() == 0;
-            self.convergence.update(now, idle, &mut self.commands);
         }
-        if self.mode == Mode::Going {
-            self.start_ready(now);
+        self.mark_for_update(index);
+    }
+
+    fn handle_watch_event(&mut self, now: Timestamp, vertex: &VertexId) {
+        let Some(index) = self.slot_of_vertex(vertex) else { return };
+        for woken in self.edits_woken_with(index).into_iter().chain([index]) {
+            self.slots[woken].handle_event(now);
+            self.mark_for_update(woken);
         }
+    }
+
+    /// Starts a routine check, because another program is writing to the file of this vertex.
+    fn handle_foreign_write(&mut self, now: Timestamp, vertex: &VertexId) {
+        let Some(index) = self.slot_of_vertex(vertex) else { return };
+        for woken in self.edits_woken_with(index).into_iter().chain([index]) {
+            self.slots[woken].start_routine_check(now);
+            self.mark_for_update(woken);
+        }
+    }
+
+    /// Tells the convergence timer whether the engine is idle.
+    fn update_convergence(&mut self, now: Timestamp) {
+        // The engine counts as idle during a routine check. If the check found work after all, the
+        // idle time must start again.
+        if self.check_found_work {
+            self.check_found_work = false;
+            self.convergence.restart(now, &mut self.commands);
+        }
+
+        let has_whole_graph = self.graph.is_some() && self.complete;
+        let is_idle = has_whole_graph && self.is_quiescent() && self.awaiting_rules() == 0;
+        self.convergence.update(now, is_idle, &mut self.commands);
+    }
+
+    fn finish_shutdown_if_idle(&mut self) {
         if matches!(self.mode, Mode::Stopping { .. }) && !self.is_anything_running() {
             self.mode = Mode::Stopped;
             self.commands.push(Command::Stopped);
         }
-        if self.mode != Mode::Stopped {
-            let idle = if open { self.convergence.due() } else { None };
-            self.commands.extend(self.timers.next_wake_up(idle).map(Command::WakeAt));
+    }
+
+    /// Asks the agent for an [`Event::Due`] when the next timer expires.
+    fn request_wake_up(&mut self) {
+        let convergence_due = match self.mode {
+            Mode::Active | Mode::Paused => self.convergence.due(),
+            Mode::Stopping { .. } => None,
+            Mode::Stopped => return,
+        };
+        if let Some(time) = self.timers.next_wake_up(convergence_due) {
+            self.commands.push(Command::WakeAt(time));
         }
-        std::mem::take(&mut self.commands)
     }
 
-    /// Searches `slots` for the vertex and returns its index. Returns `None` if a newer graph has
-    /// removed or replaced the vertex.
-    fn find(&mut self, vertex: &VertexId) -> Option<usize> {
-        let at = self.position_near(&vertex.resource)?;
-        (self.slots[at].id.graph_number == vertex.graph_number).then_some(at)
+    fn is_shutting_down(&self) -> bool {
+        matches!(self.mode, Mode::Stopping { .. } | Mode::Stopped)
     }
 
-    /// Does the same as [`Engine::position`], and remembers the result for the next search.
-    fn position_near(&mut self, id: &ResourceId) -> Option<usize> {
-        let at = self.position(id)?;
-        self.last_found = at;
-        Some(at)
+    fn is_anything_running(&self) -> bool {
+        self.tally.of(State::Running) > 0 || !self.removed_runs.is_empty()
     }
 
     /// Whether the engine has started a run of this resource. A resource runs only after all its
     /// predecessors have succeeded. So `true` also means that the predecessors succeeded earlier.
     pub fn was_run(&self, id: &ResourceId) -> bool {
-        self.position(id).is_some_and(|at| self.slots[at].was_run())
+        self.slot_of(id).is_some_and(|index| self.slots[index].was_run())
     }
 
     /// Returns the vertex with this ID, or `None` if a newer graph has removed or replaced it.
     pub fn vertex(&mut self, id: &VertexId) -> Option<&Arc<Vertex>> {
-        let at = self.find(id)?;
-        Some(&self.slots[at].vertex)
-    }
-
-    /// Searches `slots` for this resource, and returns its index. Tries the slot at `last_found`
-    /// and the next one first, because most events come in that order.
-    fn position(&self, id: &ResourceId) -> Option<usize> {
-        let is = |at: &usize| self.slots.get(*at).is_some_and(|slot| slot.id.resource == *id);
-        let near = [self.last_found, self.last_found + 1].into_iter().find(is);
-        near.or_else(|| self.slots.binary_search_by(|slot| slot.id.resource.cmp(id)).ok())
-    }
-
-    /// Marks the vertex in slot `at`, so that its state is recomputed before the step ends.
-    fn mark(&mut self, at: usize) {
-        self.marked.insert((self.slots[at].rank, at));
-    }
-
-    fn watching(&mut self, vertex: &VertexId, error: Option<String>) {
-        let Some(at) = self.find(vertex) else { return };
-        let slot = &mut self.slots[at];
-        // Run the vertex, since its resource may have changed while no watch was active.
-        if error.is_none() {
-            slot.add_reason();
-        }
-        slot.watch = error.map_or(Watch::Armed, Watch::Broken);
-        self.mark(at);
-    }
-
-    fn touched(&mut self, now: Timestamp, vertex: &VertexId) {
-        let Some(at) = self.find(vertex) else { return };
-        for at in self.edits_woken_with(at).into_iter().chain([at]) {
-            self.slots[at].handle_event(now);
-            self.mark(at);
-        }
-    }
-
-    fn written(&mut self, now: Timestamp, vertex: &VertexId) {
-        let Some(at) = self.find(vertex) else { return };
-        for at in self.edits_woken_with(at).into_iter().chain([at]) {
-            self.slots[at].start_routine_check(now);
-            self.mark(at);
-        }
-    }
-
-    /// Updates the state of all marked slots and of the slots that depend on them.
-    fn update_states(&mut self, now: Timestamp) {
-        while let Some((_, at)) = self.marked.pop_first() {
-            self.slots[at].passes_rejections = self.passes_rejections(at);
-            self.update_queues(at);
-            let slot = &mut self.slots[at];
-            let (old, new) = (slot.state, slot.derive());
-            if old != new {
-                slot.enter(new, now);
-                self.tally.shift(old, new);
-            }
-            self.update_seat(at);
-
-            let slot = &mut self.slots[at];
-            let (old, new) = (slot.gate, slot.derive_gate());
-            if old == new {
-                continue;
-            }
-            slot.gate = new;
-            for k in 0..self.slots[at].successors.len() {
-                let edge = self.slots[at].successors[k];
-                self.slots[edge.to].predecessor_moved(edge.sees(old), edge.sees(new), edge);
-                self.mark(edge.to);
-            }
-        }
-    }
-
-    /// Updates the set `ready`, the lock queues and the timers to match the state of one vertex.
-    /// Also updates the counters `limited_retries` and `routine_checks`.
-    fn update_queues(&mut self, at: usize) {
-        let slot = &mut self.slots[at];
-        if !slot.queues() {
-            self.ready.remove(&at);
-            if let Some(ticket) = slot.ticket.take() {
-                self.locks.leave(ticket, at, &slot.vertex.meta.sema);
-            }
-        } else if slot.vertex.meta.sema.is_empty() {
-            self.ready.insert(at);
-        } else {
-            if let Some(old) = slot.place.and_then(|place| slot.ticket.replace(place.into())) {
-                self.locks.leave(old, at, &slot.vertex.meta.sema);
-            }
-            let ticket = *slot.ticket.get_or_insert_with(|| self.locks.ticket());
-            self.locks.join(ticket, at, &slot.vertex.meta.sema);
-        }
-        let has_retry = slot.has_limited_retry();
-        self.limited_retries += usize::from(has_retry);
-        self.limited_retries -=
-            usize::from(std::mem::replace(&mut slot.counted_as_retry, has_retry));
-        let is_check = slot.is_routine_check();
-        self.routine_checks += usize::from(is_check);
-        self.routine_checks -= usize::from(std::mem::replace(&mut slot.counted_as_check, is_check));
-        let next = slot.next_timer();
-        self.timers.set_timer(at, &mut slot.timer, next);
-        if slot.awaits_rule {
-            self.count_waiting(at);
-        }
-    }
-
-    fn start_ready(&mut self, now: Timestamp) {
-        // There is no need to recompute the set `ready` inside this loop. Starting a vertex affects
-        // no other vertex: its successors were waiting for it before, and they keep waiting while
-        // it runs.
-        while let Some(at) = self.ready.pop_first() {
-            self.start_with_next_edits(now, at);
-        }
-        // Next, start the vertices that need locks. A ready vertex stays in the lock queues until
-        // it gets all of its locks, so no other vertex can overtake it.
-        while let Some(candidates) = self.locks.candidates() {
-            for (ticket, at) in candidates {
-                let slot = &self.slots[at];
-                if slot.is_ready() && self.locks.take(ticket, at, &slot.vertex.meta.sema) {
-                    self.start_with_next_edits(now, at);
-                }
-            }
-        }
-    }
-
-    fn start(&mut self, now: Timestamp, at: usize) {
-        self.last_run += 1;
-        let (run, received) = (RunId(self.last_run), self.received(at));
-        let slot = &mut self.slots[at];
-        slot.start_run(run, now);
-        self.tally.shift(slot.state, State::Running);
-        slot.enter(State::Running, now);
-        let next = slot.next_timer();
-        self.timers.set_timer(at, &mut slot.timer, next);
-        let (vertex, refresh) = (slot.id.clone(), !slot.refreshes.is_empty());
-        self.commands.push(Command::Run { vertex, run, refresh, received });
-        self.update_seat(at);
-    }
-
-    fn is_anything_running(&self) -> bool {
-        self.tally.of(State::Running) > 0 || !self.removed_runs.is_empty()
+        let index = self.slot_of_vertex(id)?;
+        Some(&self.slots[index].vertex)
     }
 
     /// Whether the engine has no work left. That means that no vertex is pending, running or
@@ -389,9 +287,9 @@ impl Engine {
     /// retries is limited.
     pub fn is_quiescent(&self) -> bool {
         let busy = self.tally.of(State::Pending) + self.tally.of(State::Running);
-        busy == self.routine_checks + self.awaiting_rules()
-            && self.removed_runs.is_empty()
-            && self.limited_retries == 0
+        let has_active_work = busy != self.routine_checks + self.awaiting_rules();
+        let has_leftover_work = !self.removed_runs.is_empty() || self.limited_retries > 0;
+        !has_active_work && !has_leftover_work
     }
 
     /// Whether the last [`Command::Converged`] was `true`.

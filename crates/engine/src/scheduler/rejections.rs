@@ -44,7 +44,7 @@ impl Engine {
 
         // Only a collected resource leaves a refresh behind when it leaves the graph.
         let is_of_site = |id: &ResourceId| {
-            self.position(id).is_some_and(|at| self.slots[at].vertex.origin == Origin::Local)
+            self.slot_of(id).is_some_and(|at| self.slots[at].vertex.origin == Origin::Local)
         };
         let splits_release = slot.predecessors.iter().any(|from| match self.put_back_by(*from) {
             Some(members) if members.is_empty() => is_of_site(&self.slots[*from].id.resource),

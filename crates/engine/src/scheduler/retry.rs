@@ -38,20 +38,20 @@ pub(super) struct Retries {
 impl Engine {
     /// Says that the failure that the next event reports for this vertex is safe to repeat.
     pub fn allow_default_retry(&mut self, vertex: &VertexId, pace: Pace) {
-        if let Some(at) = self.find(vertex) {
+        if let Some(at) = self.slot_of_vertex(vertex) {
             self.slots[at].retries.allowed = Some(pace);
         }
     }
 
     /// Whether the current run of this vertex has no other reason than the end of a pause.
     pub fn is_retry(&mut self, vertex: &VertexId) -> bool {
-        let retries = self.find(vertex).map(|at| self.slots[at].retries);
+        let retries = self.slot_of_vertex(vertex).map(|at| self.slots[at].retries);
         retries.is_some_and(|retries| retries.is_default_run || retries.used > 0)
     }
 
     /// Whether this vertex owes a refresh that no finished run has tried.
     pub fn has_new_refresh(&mut self, vertex: &VertexId) -> bool {
-        let Some(at) = self.find(vertex) else { return false };
+        let Some(at) = self.slot_of_vertex(vertex) else { return false };
         let slot = &self.slots[at];
         slot.refreshes.values().any(|event| *event > slot.covered_reasons)
     }

@@ -44,12 +44,12 @@ impl Engine {
 
     /// The rule for whose first result a resource waits.
     pub fn awaited_rule(&self, id: &ResourceId) -> Option<&RulePlace> {
-        self.rules.all.get(*self.rules.waiting.get(&self.position(id)?)?)
+        self.rules.all.get(*self.rules.waiting.get(&self.slot_of(id)?)?)
     }
 
     /// Whether `to` has yet to finish a refresh from `from`.
     pub fn owes_refresh(&self, from: &ResourceId, to: &ResourceId) -> bool {
-        self.position(to).is_some_and(|at| self.slots[at].refreshes.contains_key(from))
+        self.slot_of(to).is_some_and(|at| self.slots[at].refreshes.contains_key(from))
     }
 
     /// The resources that the rules notify for a resource of this kind.
@@ -61,7 +61,7 @@ impl Engine {
     /// The resources that a run will refresh, although its collected resource has left the graph.
     pub fn notified_by_old_run(&self, id: &ResourceId) -> &[ResourceId] {
         match self.removed_runs.get(id) {
-            Some(run) if self.position(id).is_none() => &run.notifies,
+            Some(run) if self.slot_of(id).is_none() => &run.notifies,
             _ => &[],
         }
     }
@@ -77,15 +77,15 @@ impl Engine {
     /// While a new graph is linked: whether a sender is missing in it, and was no local resource.
     pub(super) fn is_withdrawn(&self, sender: &ResourceId) -> bool {
         let old = self.graph.as_ref().and_then(|graph| graph.vertices.get(sender));
-        self.position(sender).is_none() && old.is_none_or(|vertex| vertex.origin != Origin::Local)
+        self.slot_of(sender).is_none() && old.is_none_or(|vertex| vertex.origin != Origin::Local)
     }
 
     /// Sends the refreshes of a resource that has left the graph.
     pub(super) fn refresh_all(&mut self, from: &ResourceId, targets: &[ResourceId]) {
         for to in targets {
-            let Some(at) = self.position(to) else { continue };
+            let Some(at) = self.slot_of(to) else { continue };
             self.slots[at].refresh(from.clone());
-            self.mark(at);
+            self.mark_for_update(at);
         }
     }
 
@@ -95,8 +95,8 @@ impl Engine {
             return;
         }
         for (from, to) in self.inherited_refreshes.clone() {
-            if self.position(&from).is_none()
-                && self.position(&to).is_some()
+            if self.slot_of(&from).is_none()
+                && self.slot_of(&to).is_some()
                 && self.notified_by_rules(from.kind()).any(|target| *target == to)
             {
                 self.refresh_all(&from, std::slice::from_ref(&to));
@@ -112,7 +112,7 @@ impl Engine {
         for at in 0..self.slots.len() {
             let waits = waiting.contains_key(&at);
             if std::mem::replace(&mut self.slots[at].awaits_rule, waits) || waits {
-                self.mark(at);
+                self.mark_for_update(at);
             }
         }
         self.rules.waiting = waiting;
@@ -123,7 +123,7 @@ impl Engine {
         for (index, rule) in self.rules.all.iter().enumerate() {
             let Some(wait) = &rule.wait else { continue };
             let mut open: Vec<_> =
-                wait.resources.iter().filter_map(|id| self.position(id)).collect();
+                wait.resources.iter().filter_map(|id| self.slot_of(id)).collect();
             while let Some(at) = open.pop() {
                 if waiting.insert(at, index).is_none() {
                     open.extend(self.slots[at].successors.iter().map(|edge| edge.to));

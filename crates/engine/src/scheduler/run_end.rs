@@ -1,8 +1,17 @@
-//! Handles the end of a run: updates its vertex and notifies the successors.
+//! Handles the result of a run, which the agent reports with `Event::Finished`.
+//!
+//! The result is stored in the slot of the vertex. A success sends values and refreshes to the
+//! successors, and a failure schedules a retry. [`Engine::step`] then starts whatever has become
+//! ready.
+//!
+//! A *reason* is a trigger for a run, such as a watch event. An *echo* is a watch event that the
+//! resource's own change has caused. A *default retry* is one that the kind asks for when the
+//! resource has no `meta.retry`.
 
 use std::time::Duration;
 
 use super::phase::{Phase, Run};
+use super::vertex::VertexState;
 use super::{Engine, RunId, Timestamp, VertexId};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Semaphore};
@@ -13,6 +22,7 @@ use quorate_kinds::kind::Outcome;
 pub(super) struct RemovedVertex {
     pub(super) vertex: VertexId,
     pub(super) run: RunId,
+    /// The locks that the run holds until it has finished.
     pub(super) locks: Vec<Semaphore>,
     /// The time at which the run will be cancelled; `None` if it has no deadline or was cancelled
     /// already.
@@ -29,6 +39,7 @@ pub(super) struct RunEnd {
     pub(super) vertex: VertexId,
     pub(super) run: RunId,
     pub(super) result: Result<Outcome, String>,
+    /// The values that the resource sends to other resources, by key.
     pub(super) sent: Fields,
 }
 
@@ -37,73 +48,83 @@ pub fn timeout_message(limit: Duration) -> String {
     format!("the run exceeded its `meta.timeout` of {} ms", limit.as_millis())
 }
 
+impl RunEnd {
+    fn made_a_change(&self) -> bool {
+        matches!(self.result, Ok(Outcome::Changed(_)))
+    }
+}
+
 impl Engine {
-    pub(super) fn finished(&mut self, now: Timestamp, end: RunEnd) {
-        if self.removed_run_finished(&end) {
+    /// Records the result of a run, and passes its effects on to the successors.
+    pub(super) fn handle_run_end(&mut self, now: Timestamp, end: RunEnd) {
+        if self.is_removed_run(&end) {
+            self.finish_removed_run(&end);
             return;
         }
-        let Some(at) = self.find(&end.vertex) else { return };
-        let slot = &mut self.slots[at];
-        let ended = match &slot.phase {
-            Phase::Running(current) if current.id == end.run => **current,
+
+        // A late result, of a vertex or run that no longer exists, is ignored.
+        let Some(index) = self.slot_of_vertex(&end.vertex) else { return };
+        let slot = &mut self.slots[index];
+        let run = match &slot.phase {
+            Phase::Running(run) if run.id == end.run => **run,
             _ => return,
         };
+
         self.locks.release(&slot.vertex.meta.sema);
         slot.phase = Phase::Idle;
-        slot.covered_reasons = ended.covered_reasons;
-        let was_check = std::mem::take(&mut slot.routine_check);
-        let as_expected = match &end.result {
-            Ok(outcome) => !matches!(outcome, Outcome::Changed(_)),
-            // An error may contain a time, and then differs after each retry.
-            Err(_) if slot.retries.is_default_run => true,
-            Err(why) => matches!(&slot.last, Some(Err(before)) if before == why),
-        };
-        let is_late = ended.timed_out && !slot.retries.is_default_run;
-        self.check_found_work |= was_check && (is_late || !as_expected);
-        let nothing_done = matches!(end.result, Ok(Outcome::Unchanged));
-        if let (true, Some(bucket)) = (ended.from_echo && !nothing_done, &mut slot.bucket) {
-            // The engine assumed that this run was triggered by an echo: a watch event that the
-            // previous run caused. Echoes are exempt from the rate limit. But this run found more
-            // work or failed, so count the event against the rate limit after all.
+        slot.covered_reasons = run.covered_reasons;
+
+        // This compares with the previous result, so it must come before the new one is stored.
+        if slot.routine_check && check_found_work(slot, &run, &end.result) {
+            self.check_found_work = true;
+        }
+        slot.routine_check = false;
+
+        // Echoes are exempt from the rate limit. But if the run found more work or failed, its
+        // event was no mere echo, and counts against the limit after all.
+        let was_false_echo = run.from_echo && !matches!(end.result, Ok(Outcome::Unchanged));
+        if was_false_echo && let Some(bucket) = &mut slot.bucket {
             bucket.take_in_advance(now);
         }
-        if matches!(end.result, Ok(Outcome::Changed(_))) {
-            self.edits.note_write(at);
+        if end.made_a_change() {
+            self.edits.note_write(index);
         }
+
         match end.result {
-            Ok(outcome) if ended.timed_out => self.timed_out(now, at, &ended, &outcome),
-            Err(_) if ended.timed_out => self.timed_out(now, at, &ended, &Outcome::Unchanged),
-            Ok(outcome) => self.succeeded(now, at, &ended, outcome, end.sent),
-            Err(why) => self.failed(now, at, &ended, why),
+            Ok(outcome) if run.timed_out => self.record_timeout(now, index, &run, &outcome),
+            Err(_) if run.timed_out => self.record_timeout(now, index, &run, &Outcome::Unchanged),
+            Ok(outcome) => self.record_success(now, index, &run, outcome, end.sent),
+            Err(error) => self.record_failure(now, index, &run, error),
         }
-        self.slots[at].retries.allowed = None;
-        self.mark(at);
+        self.slots[index].retries.allowed = None;
+        self.mark_for_update(index);
     }
 
-    fn succeeded(
+    fn record_success(
         &mut self,
         now: Timestamp,
-        at: usize,
-        ended: &Run,
+        index: usize,
+        run: &Run,
         outcome: Outcome,
         sent: Fields,
     ) {
-        let void = self.void_refreshes(at);
-        let slot = &mut self.slots[at];
-        slot.refreshes.retain(|_, event| *event > ended.covered_reasons);
-        void.into_iter().for_each(|from| slot.refresh(from));
-        let changed = slot.counts_as_change(ended, &outcome);
+        self.clear_handled_refreshes(index, run);
+
+        let slot = &mut self.slots[index];
+        let has_changed = slot.counts_as_change(run, &outcome);
+        let has_recovered = slot.was_troubled;
+        slot.was_troubled = false;
+
         // A run that has only checked cannot announce an earlier change, so the next one must.
         if matches!(outcome, Outcome::WouldChange(_) | Outcome::NotYet(_)) {
-            slot.pending_change |= ended.pending_change;
+            slot.pending_change |= run.pending_change;
         }
-        let recovered = std::mem::take(&mut slot.was_troubled);
-        // If this run changed something, the watch will report that change as an event, called an
-        // echo. The flag `expects_echo` exempts the next event from the rate limit. A polled
-        // resource has no watch, and so it has no echo. If this run was itself triggered by an
-        // echo, the flag is not set, so the rate limit applies to the next event.
-        slot.expects_echo =
-            matches!(outcome, Outcome::Changed(_)) && slot.poll.is_none() && !ended.from_echo;
+
+        // A polled resource has no watch, and so no echo. If this run was itself triggered by an
+        // echo, the rate limit applies to the next event.
+        let causes_event = matches!(outcome, Outcome::Changed(_)) && slot.poll.is_none();
+        slot.expects_echo = causes_event && !run.from_echo;
+
         slot.last = Some(Ok(outcome));
         slot.equal_failures = 0;
         slot.retries.defaults_used = 0;
@@ -114,28 +135,48 @@ impl Engine {
         if slot.awaits_token {
             slot.trigger_recorded_event(now);
         }
-        self.deliver(at, sent);
-        self.notify_successors(at, changed, recovered);
+
+        self.deliver_sent_values(index, sent);
+        if has_changed || has_recovered {
+            self.notify_successors(index, has_changed);
+        }
     }
 
-    fn failed(&mut self, now: Timestamp, at: usize, ended: &Run, why: String) {
-        let slot = &mut self.slots[at];
-        slot.was_troubled = true;
-        slot.pending_change |= ended.pending_change;
-        slot.expects_echo = false;
-        let same = matches!(&slot.last, Some(Err(before)) if *before == why);
-        if !slot.retries.is_default_run {
-            slot.equal_failures = if same { slot.equal_failures.saturating_add(1) } else { 1 };
+    /// Removes the refreshes that arrived before a successful run started.
+    fn clear_handled_refreshes(&mut self, index: usize, run: &Run) {
+        let rejected_senders = self.void_refreshes(index);
+        let slot = &mut self.slots[index];
+        slot.refreshes.retain(|_, reason_number| *reason_number > run.covered_reasons);
+
+        // If the sender's change was put back, its refresh is kept until the change is accepted.
+        for sender in rejected_senders {
+            slot.refresh(sender);
         }
-        slot.last = Some(Err(why));
-        if ended.predecessor_changed {
-            // Run again. A predecessor changed or recovered during this run, so the cause of the
-            // failure may be gone.
+    }
+
+    fn record_failure(&mut self, now: Timestamp, index: usize, run: &Run, error: String) {
+        let slot = &mut self.slots[index];
+        slot.was_troubled = true;
+        slot.pending_change |= run.pending_change;
+        slot.expects_echo = false;
+
+        if !slot.retries.is_default_run {
+            let is_repeated = repeats_last_error(slot, &error);
+            slot.equal_failures =
+                if is_repeated { slot.equal_failures.saturating_add(1) } else { 1 };
+        }
+        slot.last = Some(Err(error));
+
+        // Run again if a predecessor changed or recovered during this run, because the cause of the
+        // failure may be gone.
+        if run.predecessor_changed {
             slot.add_reason();
         }
         if slot.awaits_token {
             slot.trigger_recorded_event(now);
         }
+
+        // A vertex that has another reason to run needs no retry.
         if !slot.is_dirty() {
             slot.retries.schedule_next(&slot.vertex.meta, now);
         } else if slot.poll.is_none() {
@@ -143,99 +184,116 @@ impl Engine {
         }
     }
 
-    /// Handles a run that exceeded its timeout. If that run changed something, the next successful
-    /// run notifies the successors.
-    fn timed_out(&mut self, now: Timestamp, at: usize, ended: &Run, outcome: &Outcome) {
-        let slot = &mut self.slots[at];
-        slot.pending_change |= slot.counts_as_change(ended, outcome);
+    /// Records a run that exceeded its timeout as a failure. If that run changed something, the
+    /// next successful run notifies the successors.
+    fn record_timeout(&mut self, now: Timestamp, index: usize, run: &Run, outcome: &Outcome) {
+        let slot = &mut self.slots[index];
+        slot.pending_change |= slot.counts_as_change(run, outcome);
         let limit = slot.vertex.meta.timeout.unwrap_or_default();
-        self.failed(now, at, ended, timeout_message(limit));
-    }
-
-    /// Handles the end of a run whose vertex was removed or replaced in the meantime. Returns
-    /// `false` for other runs.
-    ///
-    /// The result of the run is discarded, with one exception. If the run made a change and its
-    /// vertex was replaced, the successors still need to know about the change. The new vertex
-    /// notifies them after its own successful run. A collected resource notifies them even if it
-    /// has left.
-    fn removed_run_finished(&mut self, end: &RunEnd) -> bool {
-        let resource = &end.vertex.resource;
-        match self.removed_runs.get(resource) {
-            Some(removed) if removed.vertex == end.vertex && removed.run == end.run => {}
-            _ => return false,
-        }
-        let Some(removed) = self.removed_runs.remove(resource) else { return false };
-        self.locks.release(&removed.locks);
-        if let Some(due) = removed.deadline {
-            self.timers.forget_removed_run(due, resource);
-        }
-        if let Some(at) = self.position(resource) {
-            self.slots[at].pending_change |= matches!(end.result, Ok(Outcome::Changed(_)));
-            self.slots[at].awaits_old_run = false;
-            self.mark(at);
-        } else if matches!(end.result, Ok(Outcome::Changed(_))) {
-            self.refresh_all(resource, &removed.notifies);
-        }
-        true
+        self.record_failure(now, index, run, timeout_message(limit));
     }
 
     /// Stores the values that a run sent, and triggers the vertices that receive a changed value.
-    fn deliver(&mut self, at: usize, sent: Fields) {
-        let slot = &mut self.slots[at];
-        let mut new = Vec::new();
+    fn deliver_sent_values(&mut self, index: usize, sent: Fields) {
+        let slot = &mut self.slots[index];
+        let mut changed_keys = Vec::new();
         for (key, value) in sent {
             if slot.sent.get(&key) != Some(&value) {
                 slot.sent.insert(key.clone(), value);
-                new.push(key);
+                changed_keys.push(key);
             }
         }
-        if new.is_empty() {
+        if changed_keys.is_empty() {
             return;
         }
-        for k in 0..self.slots[at].successors.len() {
-            let to = self.slots[at].successors[k].to;
-            let from = &self.slots[at].id.resource;
-            let mut receives = self.slots[to].vertex.receives.values();
-            if receives.any(|one| one.from == *from && new.iter().any(|key| *key == one.key)) {
-                self.slots[to].add_reason();
-                self.mark(to);
+
+        // Every `recv` implies an edge, so all receivers are among the successors.
+        for edge_index in 0..self.slots[index].successors.len() {
+            let successor = self.slots[index].successors[edge_index].to;
+            let sender = &self.slots[index].id.resource;
+            let gets_new_value = self.slots[successor].vertex.receives.values().any(|receive| {
+                receive.from == *sender && changed_keys.iter().any(|key| *key == receive.key)
+            });
+            if gets_new_value {
+                self.slots[successor].add_reason();
+                self.mark_for_update(successor);
             }
         }
     }
 
-    /// Returns the values that have been sent to a vertex so far.
-    pub(super) fn received(&self, at: usize) -> Fields {
-        let value = |from, key: &String| self.slots[self.position(from)?].sent.get(key).cloned();
-        let receives = self.slots[at].vertex.receives.iter();
-        receives
-            .filter_map(|(field, one)| Some((field.clone(), value(&one.from, &one.key)?)))
-            .collect()
+    /// Tells the successors of a vertex that it has changed or recovered. A vertex recovers when it
+    /// succeeds for the first time, or after having failed or been blocked.
+    ///
+    /// A change refreshes each successor on a `notify` edge. Other successors run again only if
+    /// they have failed, because the cause of the failure may be gone.
+    fn notify_successors(&mut self, index: usize, has_changed: bool) {
+        for edge_index in 0..self.slots[index].successors.len() {
+            let edge = self.slots[index].successors[edge_index];
+            if has_changed && edge.notify {
+                let sender = self.slots[index].id.resource.clone();
+                let successor = &mut self.slots[edge.to];
+                successor.add_reason();
+                successor.refreshes.insert(sender, successor.reasons);
+            } else {
+                retry_if_failed(&mut self.slots[edge.to]);
+            }
+            self.mark_for_update(edge.to);
+        }
     }
 
-    /// Notifies the successors of a vertex after a successful run. If the run made a change, each
-    /// successor on a `notify` edge gets a refresh. Failed successors are retried if the run made a
-    /// change, or if the vertex has recovered. A vertex recovers when it succeeds after having
-    /// failed or been blocked. Its very first success also counts as a recovery.
-    fn notify_successors(&mut self, at: usize, changed: bool, recovered: bool) {
-        if !changed && !recovered {
-            return;
+    /// Whether the vertex of this run was removed or replaced while it was running.
+    fn is_removed_run(&self, end: &RunEnd) -> bool {
+        let removed = self.removed_runs.get(&end.vertex.resource);
+        removed.is_some_and(|removed| removed.vertex == end.vertex && removed.run == end.run)
+    }
+
+    /// Releases what the run of a removed or replaced vertex still holds. Its result is discarded,
+    /// except that the successors must learn of a change.
+    fn finish_removed_run(&mut self, end: &RunEnd) {
+        let resource = &end.vertex.resource;
+        let Some(removed) = self.removed_runs.remove(resource) else { return };
+        self.locks.release(&removed.locks);
+        if let Some(deadline) = removed.deadline {
+            self.timers.forget_removed_run(deadline, resource);
         }
-        for k in 0..self.slots[at].successors.len() {
-            let edge = self.slots[at].successors[k];
-            let from = (changed && edge.notify).then(|| self.slots[at].id.resource.clone());
-            let slot = &mut self.slots[edge.to];
-            if let Some(from) = from {
-                slot.add_reason();
-                slot.refreshes.insert(from, slot.reasons);
-            } else if slot.is_in_default_retry() {
-                slot.add_reason();
-            } else if let Phase::Running(run) = &mut slot.phase {
-                run.predecessor_changed = true;
-            } else if matches!(slot.last, Some(Err(_))) {
-                slot.add_reason();
-            }
-            self.mark(edge.to);
+
+        if let Some(index) = self.slot_of(resource) {
+            // The new vertex notifies the successors after its own successful run.
+            self.slots[index].pending_change |= end.made_a_change();
+            self.slots[index].awaits_old_run = false;
+            self.mark_for_update(index);
+        } else if end.made_a_change() {
+            // A collected resource notifies its successors even after it has been withdrawn.
+            self.refresh_all(resource, &removed.notifies);
         }
+    }
+}
+
+/// Whether a routine check has made a change, timed out, or failed with a new error.
+fn check_found_work(slot: &VertexState, run: &Run, result: &Result<Outcome, String>) -> bool {
+    let is_default_retry = slot.retries.is_default_run;
+    if run.timed_out && !is_default_retry {
+        return true;
+    }
+    match result {
+        Ok(outcome) => matches!(outcome, Outcome::Changed(_)),
+        // An error may contain a time, and then differs after each retry.
+        Err(_) if is_default_retry => false,
+        Err(error) => !repeats_last_error(slot, error),
+    }
+}
+
+fn repeats_last_error(slot: &VertexState, error: &str) -> bool {
+    matches!(&slot.last, Some(Err(last_error)) if last_error == error)
+}
+
+/// Runs a vertex again if it has failed. For a running vertex, `record_failure` decides later.
+fn retry_if_failed(slot: &mut VertexState) {
+    if slot.is_in_default_retry() {
+        slot.add_reason();
+    } else if let Phase::Running(run) = &mut slot.phase {
+        run.predecessor_changed = true;
+    } else if matches!(slot.last, Some(Err(_))) {
+        slot.add_reason();
     }
 }

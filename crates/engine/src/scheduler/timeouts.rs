@@ -12,7 +12,7 @@ impl Engine {
         while let Some(at) = self.timers.next_slot(now) {
             self.slots[at].timer = None;
             self.slot_due(now, at);
-            self.mark(at);
+            self.mark_for_update(at);
         }
         while let Some(resource) = self.timers.next_removed_run(now) {
             let Some(gone) = self.removed_runs.get_mut(&resource) else { continue };
@@ -60,13 +60,13 @@ impl Engine {
         for at in 0..self.slots.len() {
             if self.slots[at].shown_state() == State::Failed {
                 self.slots[at].add_reason();
-                self.mark(at);
+                self.mark_for_update(at);
             }
         }
     }
 
     pub(super) fn stop(&mut self) {
-        if matches!(self.mode, Mode::Going | Mode::Paused) {
+        if matches!(self.mode, Mode::Active | Mode::Paused) {
             self.mode = Mode::Stopping { hurried: false };
         }
     }
@@ -92,7 +92,7 @@ impl Engine {
                 && !std::mem::replace(&mut run.cancelled, true)
             {
                 self.commands.push(Command::Cancel { vertex: slot.id.clone(), run: run.id });
-                self.mark(at);
+                self.mark_for_update(at);
             }
         }
     }

@@ -154,7 +154,7 @@ impl Engine {
 
     /// The state of a resource, if the graph has it.
     pub fn state_of(&self, id: &ResourceId) -> Option<State> {
-        self.position(id).map(|at| self.slots[at].shown_state())
+        self.slot_of(id).map(|at| self.slots[at].shown_state())
     }
 
     fn view(&self, at: usize) -> VertexView<'_> {
@@ -175,7 +175,7 @@ impl Engine {
 
     /// Returns the resources that have an edge to `to`.
     pub fn predecessors_of(&self, to: &ResourceId) -> impl Iterator<Item = &ResourceId> {
-        let all = self.position(to).into_iter().flat_map(|at| &self.slots[at].predecessors);
+        let all = self.slot_of(to).into_iter().flat_map(|at| &self.slots[at].predecessors);
         all.map(|from| &self.slots[*from].id.resource)
     }
 
@@ -202,7 +202,7 @@ impl Engine {
 
     /// What is known about the host from the earlier runs of this vertex.
     pub fn past(&mut self, vertex: &VertexId) -> Past {
-        let Some(at) = self.find(vertex) else { return Past::Unknown };
+        let Some(at) = self.slot_of_vertex(vertex) else { return Past::Unknown };
         let slot = &self.slots[at];
         match slot.last {
             None if slot.replaces_applied => Past::Replaced,
@@ -247,7 +247,8 @@ impl Engine {
     }
 
     fn all_after<'v>(&mut self, vertices: impl Iterator<Item = &'v VertexId>) -> BTreeSet<usize> {
-        let mut next: Vec<usize> = vertices.filter_map(|vertex| self.find(vertex)).collect();
+        let mut next: Vec<usize> =
+            vertices.filter_map(|vertex| self.slot_of_vertex(vertex)).collect();
         let mut later = BTreeSet::new();
         while let Some(at) = next.pop() {
             let successors = self.slots[at].successors.iter().map(|it| it.to);
@@ -277,7 +278,7 @@ impl Engine {
 
     /// Whether a resource is running or about to, for more than a routine check.
     pub fn is_busy(&self, id: &ResourceId) -> bool {
-        let Some(slot) = self.position(id).map(|at| &self.slots[at]) else { return false };
+        let Some(slot) = self.slot_of(id).map(|at| &self.slots[at]) else { return false };
         matches!(slot.state, State::Pending | State::Running)
             && !slot.counted_as_check
             && !slot.awaits_rule

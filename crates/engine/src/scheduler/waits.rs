@@ -26,7 +26,7 @@ impl Engine {
             reasons.push((&slot.id.resource, reason));
         }
 
-        for (id, run) in self.removed_runs.iter().filter(|(id, _)| self.position(id).is_none()) {
+        for (id, run) in self.removed_runs.iter().filter(|(id, _)| self.slot_of(id).is_none()) {
             let why = "has left the graph, but is still running";
             let reason = WaitReason::new(WaitCause::Running, id, why, run.since.0, "it finishes");
             reasons.push((id, reason));
@@ -62,7 +62,7 @@ impl Engine {
             reason(slot, WaitCause::Order, why, "that edit is done")
         } else if slot.watch == Watch::Arming {
             reason(slot, WaitCause::Order, "is waiting for its watch", "that is set up")
-        } else if self.mode != Mode::Going {
+        } else if self.mode != Mode::Active {
             let why = "does not start while the agent stops or reloads";
             reason(slot, WaitCause::Order, why, "the agent goes on")
         } else if slot.ticket.is_some() {

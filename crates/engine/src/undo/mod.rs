@@ -4,13 +4,16 @@
 //!
 //! 1. `coverage` finds the resource that still claims a part, and `owners` describes that resource
 //!    for the ledger.
-//! 2. `plan` gives each entry its fate. It asks `collected` about the entries of exports, `sharing`
-//!    about those of other sites, and `confirmation` whether an undo must wait for an operator.
-//!    `plain` lets it skip the entries that no deploy has touched.
+//! 2. `plan` gives each entry its fate, by the rules in `claimed` and `unclaimed`. It asks
+//!    `collected` about the entries of exports, `sharing` about those of other sites, and
+//!    `confirmation` whether an undo must wait for an operator. `plain` lets it skip the entries
+//!    that no deploy has touched.
 //! 3. `steps` turns the due entries into resources, and `order` places them in the graph, using
 //!    what `progress` knows about the runs so far.
 //! 4. `revisions` has the changes to the ledger that follow from runs and from an operator.
 
+mod claimants;
+mod claimed;
 mod collected;
 pub mod confirmation;
 mod coverage;
@@ -23,8 +26,11 @@ mod plan;
 mod progress;
 mod revisions;
 mod rewrites;
+mod rollbacks;
 mod sharing;
+mod situation;
 pub mod steps;
+mod unclaimed;
 mod undoer;
 
 pub use self::collected::{Deselections, Selector};

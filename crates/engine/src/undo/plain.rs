@@ -10,7 +10,9 @@ use std::hash::BuildHasher;
 use std::sync::Arc;
 
 use super::Owners;
-use super::plan::{Handovers, Situation, claimed, wants_other_type};
+use super::claimants::wants_other_type;
+use super::claimed::{Handovers, update_claimed};
+use super::situation::Situation;
 use quorate_base::collections::QuickHash;
 use quorate_base::ident::ResourceId;
 use quorate_kinds::kind::{self, Vertex};
@@ -58,28 +60,28 @@ impl PlainEntries {
 }
 
 impl PlainSearch<'_> {
-    pub(super) fn is_plain(&mut self, entry: &Entry, now: &Situation<'_>) -> bool {
+    pub(super) fn is_plain(&mut self, entry: &Entry, situation: &Situation<'_>) -> bool {
         if entry.fate != Fate::Managed
             || !entry.sharers.is_empty()
-            || now.history.is_rolled_back(entry.deploy.as_ref())
+            || situation.history.is_rolled_back(entry.deploy.as_ref())
         {
             return false;
         }
 
         let hash = self.found.hash.hash_one(entry);
         let is_known = self.known.contains(&hash) && !self.changed.contains(&entry.owner.id());
-        let is_plain = is_known || self.examine(entry, now);
+        let is_plain = is_known || self.examine(entry, situation);
         if is_plain {
             self.found.hashes.insert(hash);
         }
         is_plain
     }
 
-    fn examine(&mut self, entry: &Entry, now: &Situation<'_>) -> bool {
+    fn examine(&mut self, entry: &Entry, situation: &Situation<'_>) -> bool {
         let id = entry.owner.id();
-        let Some(vertex) = now.owners.graph.vertices.get(&id) else { return false };
+        let Some(vertex) = situation.owners.graph.vertices.get(&id) else { return false };
         // The number of the running deploy matters to a command, and to an entry without terms.
-        if entry.owner.undocmd().is_some() || !now.owners.policy.resources.contains_key(&id) {
+        if entry.owner.undocmd().is_some() || !situation.owners.policy.resources.contains_key(&id) {
             return false;
         }
 
@@ -94,7 +96,7 @@ impl PlainSearch<'_> {
             return false;
         }
         entry.doubt.is_none()
-            && claimed(entry, &id, now, &mut self.handovers).as_ref() == Some(entry)
+            && update_claimed(entry, &id, situation, &mut self.handovers).as_ref() == Some(entry)
     }
 
     fn claims_of(&mut self, Vertex { id, fields, .. }: &Vertex) -> &[Claim] {
