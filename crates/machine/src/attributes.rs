@@ -180,7 +180,7 @@ fn refusal(name: &OsStr, error: io::Error) -> io::Error {
     io::Error::other(format!(
         "its extended attribute {name} cannot be copied ({}); run the agent as root, or remove \
          the attribute with `setfattr -x {name} FILE`",
-        super::atomic_write::reason(&error)
+        super::os_error::reason(&error)
     ))
 }
 

@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
-use super::atomic_write::reason;
+use super::os_error::reason;
 use super::source::{Reporter, Source};
 
 /// An open file in `/proc` that signals its changes.

@@ -6,8 +6,10 @@
 
 pub mod atomic_write;
 pub mod attributes;
+pub mod blocking;
 pub mod bytes;
 pub mod cancellation;
+pub mod comparison;
 pub mod confine;
 pub mod directory;
 pub mod directory_turn;
@@ -15,12 +17,14 @@ pub mod free_space;
 pub mod kernel_file;
 pub mod line_end;
 pub mod obstacle;
+pub mod os_error;
 pub mod own_moves;
 pub mod path;
 pub mod path_lock;
 pub mod permissions;
 pub mod process;
 pub mod replaced;
+pub mod resource_state;
 pub mod selinux;
 pub mod small_file;
 pub mod source;

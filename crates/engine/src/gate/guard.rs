@@ -23,7 +23,8 @@ use quorate_kinds::ledger::{Hold, Ledger};
 use quorate_kinds::risk::{Risk, Trigger, needs_confirmation};
 use quorate_kinds::shared::access::lockout::ONE_AT_A_TIME;
 use quorate_kinds::shared::validate::run_apart;
-use quorate_machine::atomic_write::{blocking, explain};
+use quorate_machine::atomic_write::explain;
+use quorate_machine::blocking::blocking;
 
 const GRANTS_FILE: &str = "grants.json";
 

@@ -15,8 +15,9 @@ use crate::kind::{self, Context, FieldDef, FieldError, Hints, Kind, Outcome, Res
 use crate::shared::paths::generated::{self, converge};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
-use quorate_machine::atomic_write::{blocking, reason};
+use quorate_machine::blocking::blocking;
 use quorate_machine::directory;
+use quorate_machine::os_error::reason;
 
 const FIELDS: &[FieldDef] = &[
     FieldDef::text("path", "absolute path of the compressed file; default: the resource's name")

@@ -19,7 +19,7 @@ use crate::ledger::{Claim, Part};
 use crate::shared::edit;
 use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::spec::{Fields, Value};
-use quorate_machine::atomic_write::blocking;
+use quorate_machine::blocking::blocking;
 use quorate_machine::confine::ConfinedPath;
 use quorate_machine::kernel_file::Changes;
 use quorate_machine::small_file;

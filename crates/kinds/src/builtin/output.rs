@@ -21,7 +21,7 @@ use crate::kind::{
 use quorate_base::ident::ResourceId;
 use quorate_base::secrets;
 use quorate_base::spec::{Fields, Value};
-use quorate_machine::atomic_write::blocking;
+use quorate_machine::blocking::blocking;
 use quorate_machine::directory::led_to;
 use quorate_machine::process::{self, Limits, Line, OUTPUT_MAX};
 

@@ -24,7 +24,10 @@ use crate::kind::{
 use quorate_base::ident::ResourceId;
 use quorate_base::secrets;
 use quorate_base::spec::{Fields, Value};
-use quorate_machine::atomic_write::{blocking, open, reason, state_file, write_state};
+use quorate_machine::atomic_write::open;
+use quorate_machine::blocking::blocking;
+use quorate_machine::os_error::reason;
+use quorate_machine::resource_state::{state_file, write_state};
 
 /// The characters that passwords are generated from. Letters and digits are safe in every shell and
 /// file format, and on every keyboard.

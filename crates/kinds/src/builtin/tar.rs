@@ -25,8 +25,9 @@ use crate::shared::paths::root::Root;
 use quorate_base::disk::TEMPORARY;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
-use quorate_machine::atomic_write::{blocking, reason};
+use quorate_machine::blocking::blocking;
 use quorate_machine::directory::OpenDirectory;
+use quorate_machine::os_error::reason;
 
 /// The timestamp of every entry in the archive, in seconds since the Unix epoch. It is 1 because
 /// some programs warn about a timestamp of 0.
@@ -67,7 +68,11 @@ fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Fiel
 }
 
 /// Returns a map from each input's name in the archive to the input's path.
-fn inputs_by_name(paths: Vec<PathBuf>, archive: &Path, reader: &mut Reader) -> BTreeMap<OsString, PathBuf> {
+fn inputs_by_name(
+    paths: Vec<PathBuf>,
+    archive: &Path,
+    reader: &mut Reader,
+) -> BTreeMap<OsString, PathBuf> {
     let mut inputs = BTreeMap::new();
     if paths.is_empty() && !reader.has("inputs") {
         let message = "an archive needs `inputs`".to_owned();

@@ -15,7 +15,7 @@ use super::file_edit::{
     Edit, EditPlan, FileContent, Location, SaveHook, has_other_names, prepare, read, replace,
 };
 use super::refreshes::await_records;
-use quorate_machine::atomic_write::{NewFile, unlinked};
+use quorate_machine::atomic_write::{NewFile, hard_link_note};
 use quorate_machine::path_lock;
 
 /// Returns whether the draft is in its file.
@@ -73,7 +73,7 @@ impl EditGroup {
             return Ok(Outcome::Unchanged);
         };
         let unlinks = draft.content.is_none() && has_other_names(draft.on_disk.as_ref());
-        let words = step.to_owned() + unlinked(unlinks);
+        let words = step.to_owned() + hard_link_note(unlinks);
         if !apply {
             return Ok(Outcome::WouldChange(words));
         }

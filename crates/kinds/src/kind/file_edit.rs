@@ -1,7 +1,7 @@
 //! Replaces the content of a file that others may edit too.
 //!
-//! Just before an edit replaces the file, it reads the file again. If another program has changed the
-//! file in the meantime, the edit starts over.
+//! Just before an edit replaces the file, it reads the file again. If another program has changed
+//! the file in the meantime, the edit starts over.
 
 use std::fs::{File, Metadata};
 use std::io::{self, Read, Write};
@@ -10,9 +10,10 @@ use std::path::Path;
 
 use super::{DraftWriter, Validation};
 use quorate_base::disk::CHANGES;
-use quorate_machine::atomic_write::{NewFile, explain, open_in, reason, replace_in};
+use quorate_machine::atomic_write::{NewFile, explain, open_in, replace_in};
 use quorate_machine::confine::ConfinedPath;
 use quorate_machine::directory::OpenDirectory;
+use quorate_machine::os_error::reason;
 
 /// The maximum file size, in bytes. Two copies of the content are held in memory.
 const FILE_MAX: u64 = 16 << 20;

@@ -13,12 +13,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use serde::{Deserialize, Serialize};
 
-use super::Context;
 use quorate_base::disk::{self, CHANGES, RECORDS};
 use quorate_base::ident::ResourceId;
 use quorate_base::state_file::{self, Log, is_torn};
 use quorate_base::task;
-use quorate_machine::atomic_write::{blocking, reason};
+use quorate_machine::os_error::reason;
 
 const FILE: &str = "refreshes.jsonl";
 const VERSION: u32 = 2;
@@ -351,25 +350,6 @@ impl Refreshes {
 /// Waits until the records of the next change are on the disk. The error is a message for the user.
 pub(crate) fn await_records() -> Result<(), String> {
     RECORDS.flush().map_err(|error| format!("cannot sync the state directory: {}", reason(&error)))
-}
-
-impl Context {
-    /// Call this just before a run changes something. It blocks until the refreshes of the change
-    /// and its entries in the ledger are on the disk.
-    pub(crate) fn before_change(&self) -> Result<(), String> {
-        if self.in_graph.announce_change() || self.recorder.is_some() {
-            await_records()?;
-        }
-        Ok(())
-    }
-
-    /// [`Context::before_change`] for a task.
-    pub(crate) async fn prepare_change(&self) -> Result<(), String> {
-        if self.in_graph.announce_change() || self.recorder.is_some() {
-            blocking(await_records).await?;
-        }
-        Ok(())
-    }
 }
 
 #[cfg(test)]

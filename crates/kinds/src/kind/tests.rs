@@ -1,9 +1,13 @@
 //! Tests what must hold for every kind.
 
+use std::collections::BTreeSet;
+
 use super::*;
 use super::{exportable, find};
 use crate::builtin::all;
 use crate::builtin::noop::idle;
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::rule::Allowance;
 
 #[test]
 fn kinds_that_can_take_over_a_host_stay_powerful() {

@@ -1,8 +1,8 @@
 //! How a kind undoes its changes.
 //!
-//! At its first run, a resource calls [`record`] with the state in which it has found each part that
-//! it manages. When no resource claims a part any more, the entry goes back to the [`Undo`] of its
-//! kind.
+//! At its first run, a resource calls [`record`] with the state in which it has found each part
+//! that it manages. When no resource claims a part any more, the entry goes back to the [`Undo`] of
+//! its kind.
 //!
 //! An undo is not always the exact reverse. That of a created user also takes its groups away, and
 //! that of a package leaves its dependencies installed.
@@ -20,7 +20,7 @@ use crate::ledger::{Claim, Entry, Hold, Ledger, Part};
 use crate::risk::Risk;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Value};
-use quorate_machine::atomic_write::blocking;
+use quorate_machine::blocking::blocking;
 use quorate_machine::replaced::Replaced;
 
 /// What happens to the fields of a resource.
@@ -352,7 +352,7 @@ impl UndoJob {
     /// Does blocking work on another thread.
     pub(crate) async fn blocking(&self, work: BlockingUndo) -> Result<UndoEffect, String> {
         let job = self.clone();
-        quorate_machine::atomic_write::blocking(move || work(&job)).await
+        quorate_machine::blocking::blocking(move || work(&job)).await
     }
 }
 
@@ -425,7 +425,7 @@ pub(crate) async fn record(
     blocking(move || {
         let mut notes = recorder.notes(&object);
         for (before, claim) in new {
-            notes.first(id.kind(), &claim.aspect, before);
+            notes.record_original(id.kind(), &claim.aspect, before);
         }
         notes.save()
     })

@@ -22,7 +22,7 @@ use super::{Basis, Claim, Entry, Fate, UndoReport};
 use quorate_base::collections::QuickHash;
 use quorate_base::disk::RECORDS;
 use quorate_base::state_file::{self, Log, is_torn};
-use quorate_machine::atomic_write::reason;
+use quorate_machine::os_error::reason;
 
 const FOLDER: &str = "undo";
 const FILE: &str = "ledger.jsonl";

@@ -28,7 +28,7 @@ pub use self::collected::{CollectedFrom, SelectionBasis};
 pub(crate) use self::entry::fields_of;
 pub use self::entry::{Basis, Claim, Deploy, Entry, Fate, Hold, Owner, Part, Reason, stored};
 pub use self::file::{Entries, Ledger, Revision, View};
-pub(crate) use self::recorder::Notes;
+pub(crate) use self::recorder::ObjectNotes;
 pub use self::recorder::{Describer, Recorder};
 pub use self::report::{UndoReport, UndoVerdict};
 pub use self::settled::Settlement;

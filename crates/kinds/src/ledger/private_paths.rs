@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Entries, Entry, Fate, Part};
 use quorate_base::state_file;
-use quorate_machine::atomic_write::reason;
+use quorate_machine::os_error::reason;
 
 const FOLDER: &str = "undo";
 const FILE: &str = "undo/private.json";

@@ -1,4 +1,4 @@
-//! The code that several kinds share.
+//! The code that several kinds share. Each folder uses only those before it in this list.
 //!
 //! - `lines` splits a string into lines, and `http` fetches a URL.
 //! - `paths` reads and changes one path.

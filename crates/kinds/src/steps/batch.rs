@@ -20,7 +20,7 @@ use crate::ledger::Entry;
 use crate::names::UNDO;
 use crate::shared::access::lockout::{Loss, ONE_AT_A_TIME, closes_last_way};
 use quorate_base::ident::ResourceId;
-use quorate_machine::atomic_write::blocking;
+use quorate_machine::blocking::blocking;
 
 /// The steps that edit one file.
 #[derive(Default)]

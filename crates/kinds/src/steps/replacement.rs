@@ -16,7 +16,7 @@ use crate::ledger::snapshot::{MISSING, Snapshot};
 use crate::ledger::{Entry, Fate, Reason, Revision};
 use crate::shared::validate::run_apart;
 use quorate_base::ident::listed;
-use quorate_machine::atomic_write::blocking;
+use quorate_machine::blocking::blocking;
 use quorate_machine::path_lock;
 
 /// How much content of old files the agent holds in memory, in bytes.

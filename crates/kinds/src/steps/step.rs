@@ -17,7 +17,8 @@ use crate::names::UNDO;
 use crate::shared::access::lockout::ONE_AT_A_TIME;
 use quorate_base::disk::{self, CHANGES};
 use quorate_base::ident::ResourceId;
-use quorate_machine::atomic_write::{await_changes, blocking};
+use quorate_machine::blocking::blocking;
+use quorate_machine::resource_state::await_changes;
 
 /// The field that marks the step of a resource with a secret.
 pub const SECRET: &str = "(secret)";

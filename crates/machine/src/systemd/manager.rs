@@ -17,7 +17,7 @@ use zbus::{Connection, DynamicType, Message};
 use super::private_socket::PrivateSocket;
 use super::signals::Signals;
 use super::{Error, Scope, absolute_variable};
-use crate::atomic_write::reason;
+use crate::os_error::reason;
 
 const DESTINATION: &str = "org.freedesktop.systemd1";
 pub(super) const PATH: &str = "/org/freedesktop/systemd1";

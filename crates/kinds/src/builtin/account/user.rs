@@ -15,7 +15,9 @@ use crate::shared::access::database::{Database, GROUP, PASSWD, SHADOW};
 use crate::shared::access::lockout::{gives_no_login, is_locked};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Value};
-use quorate_machine::atomic_write::{blocking, explain, state_file, write_state};
+use quorate_machine::atomic_write::explain;
+use quorate_machine::blocking::blocking;
+use quorate_machine::resource_state::{state_file, write_state};
 
 const FIELDS: &[FieldDef] = &[
     FieldDef::state("`exists` (the default) or `absent`, which keeps the home directory")

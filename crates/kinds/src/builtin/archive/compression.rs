@@ -7,9 +7,9 @@ use flate2::bufread::GzDecoder;
 use lzma_rust2::XzReader;
 
 use super::error::ArchiveError;
+use super::padding::skip_padding;
 use super::tar_entries::starts_with_header;
 use super::zstd::ZstdReader;
-use super::padding::skip_padding;
 
 /// `xz -9` needs 65 MiB.
 const XZ_MEMORY_KIB_MAX: u32 = 256 << 10;
@@ -49,7 +49,6 @@ pub(super) fn decompressed<'a>(
         },
     })
 }
-
 
 /// Reads compressed streams that follow each other. The libraries would take padding for damage.
 struct Members<R, D> {

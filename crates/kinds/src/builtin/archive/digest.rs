@@ -1,15 +1,14 @@
 //! The digest that an archive must have. Its length tells its algorithm.
 
-use std::io::{Seek, self, BufReader};
 use std::fs::File;
+use std::io::{self, BufReader, Seek};
 
-use ring::digest::{SHA512, SHA256};
+use ring::digest::{SHA256, SHA512};
 
-use quorate_base::spec::Fields;
-use crate::shared::http::download::parse_digest_of;
-use crate::kind::fields::text;
 use super::item::{BUFFER_BYTES, hash};
-
+use crate::kind::fields::text;
+use crate::shared::http::download::parse_digest_of;
+use quorate_base::spec::Fields;
 
 const SHA512_DIGITS: usize = 128;
 
@@ -34,4 +33,3 @@ pub(super) fn digest_of(mut file: &File, wanted: Option<&str>) -> io::Result<Str
     let mut content = BufReader::with_capacity(BUFFER_BYTES, file);
     Ok(hex::encode(hash(algorithm, &mut content, &mut |_| ())?))
 }
-

@@ -18,15 +18,15 @@ use nix::sys::stat::Mode;
 use serde::{Deserialize, Serialize};
 use ureq::http::Uri;
 
-use super::error::ArchiveError;
 use super::digest::{declared_digest, digest_of};
+use super::error::ArchiveError;
 use super::stored;
 use crate::kind::Context;
 use crate::names::ARCHIVE;
 use crate::shared::http::download::{Capped, receive, server_of};
 use quorate_base::disk::{CHANGES, Temporary, remove_leftovers};
-use quorate_machine::atomic_write::write_state;
 use quorate_machine::free_space::DiskFull;
+use quorate_machine::resource_state::write_state;
 
 const VERSION: u32 = 1;
 /// The present generation and two earlier ones, because the fix of a bad release may be bad too.

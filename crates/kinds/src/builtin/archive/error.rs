@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 
 use thiserror::Error;
 
-use super::item::ENTRIES_MAX;
 use super::digest::field_of;
+use super::item::ENTRIES_MAX;
 use crate::kind::default_retry::FailureCause;
 use quorate_base::ident::{shown, shown_up_to};
-use quorate_machine::atomic_write::reason;
 use quorate_machine::free_space::DiskNeed;
+use quorate_machine::os_error::reason;
 
 /// The end of a path says the most, so only an absurd one is cut.
 const PATH_CHARS_SHOWN: usize = 400;

@@ -12,17 +12,14 @@ use tokio_util::sync::CancellationToken;
 use super::compression::decompressed;
 use super::error::ArchiveError;
 use super::item::BUFFER_BYTES;
+use super::raw_entry::{ContentLimits, RawEntry, RawForm, Visitor, buffer_for};
 use super::tar_entries::TarWalk;
 use super::zstd::ZstdReader;
 use crate::shared::paths::entry::nanoseconds;
 use quorate_machine::cancellation::fail_if_cancelled;
-use super::raw_entry::{ContentLimits, Visitor, buffer_for, RawEntry, RawForm};
 
 /// One byte more than the kernel allows for the target of a link.
 const TARGET_BYTES_READ: u64 = 4096;
-
-
-
 
 /// Reads an archive once, within its limits.
 pub(super) struct ArchiveReader<'a> {
@@ -120,7 +117,6 @@ impl<'a> ArchiveReader<'a> {
         Ok(())
     }
 }
-
 
 fn ends_as_zip(file: &File) -> io::Result<bool> {
     let mut buffer = vec![0; RECOMMENDED_BUFFER_SIZE];

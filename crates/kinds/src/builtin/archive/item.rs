@@ -140,4 +140,3 @@ impl TryFrom<String> for Token {
 
 /// Each entry takes memory in every run, and each directory takes a watch.
 pub(super) const ENTRIES_MAX: usize = 200_000;
-

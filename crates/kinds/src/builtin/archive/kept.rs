@@ -31,10 +31,10 @@ use crate::shared::paths::entry::{DirEntry, EntryInfo, EntryKind, copy_with_hole
 use crate::shared::paths::root::Root;
 use crate::shared::paths::snapshot::digest_of;
 use quorate_base::disk::{CHANGES, Places};
-use quorate_machine::atomic_write::write_state;
 use quorate_machine::attributes::ExtendedAttributes;
 use quorate_machine::cancellation::fail_if_cancelled;
 use quorate_machine::confine::ConfinedPath;
+use quorate_machine::resource_state::write_state;
 
 const VERSION: u32 = 1;
 const INDEX: &str = "index.json";

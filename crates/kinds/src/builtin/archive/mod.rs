@@ -13,12 +13,9 @@
 //! Anything else comes from others, and neither a new release nor the `undo` deletes it.
 
 mod adoption;
-mod tar_extensions;
-mod padding;
-mod raw_entry;
-mod digest;
 mod compression;
 mod contents;
+mod digest;
 mod downloads;
 mod error;
 mod formats;
@@ -31,8 +28,10 @@ mod origin;
 mod ownership;
 #[cfg(test)]
 mod packers;
+mod padding;
 mod patterns;
 mod plan;
+mod raw_entry;
 mod recording;
 mod room;
 mod sparse;
@@ -41,6 +40,7 @@ mod stored;
 mod survey;
 mod takeover;
 mod tar_entries;
+mod tar_extensions;
 #[cfg(test)]
 mod tests;
 mod turn;
@@ -68,7 +68,7 @@ use crate::names::ARCHIVE;
 use crate::shared::paths::mode::Mode;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
-use quorate_machine::atomic_write::blocking;
+use quorate_machine::blocking::blocking;
 
 const DEFAULT_MAX_MB: i64 = 4096;
 

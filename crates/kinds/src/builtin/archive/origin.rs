@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use ureq::http::Uri;
 
+use super::digest::{DIGEST_FIELDS, declared_digest, digest_of};
 use super::downloads;
 use super::error::ArchiveError;
 use crate::builtin::file::tree_permissions::unless_gone;
@@ -13,8 +14,6 @@ use crate::kind::{Context, FieldError};
 use crate::shared::http::download::read_url;
 use crate::shared::paths::entry::open_source;
 use quorate_base::spec::Fields;
-use super::digest::{declared_digest, DIGEST_FIELDS, digest_of};
-
 
 /// The length of a digest tells its algorithm.
 pub(super) enum Origin {
@@ -86,9 +85,6 @@ impl Origin {
         }
     }
 }
-
-
-
 
 fn open_local(path: &Path, digest: Option<&str>) -> Result<File, ArchiveError> {
     let opened = unless_gone(open_source(path)).map_err(ArchiveError::at(path))?;

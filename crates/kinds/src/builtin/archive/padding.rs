@@ -2,7 +2,6 @@
 
 use std::io::{self, BufRead};
 
-
 /// Skips the zeros with which bsdtar fills its output to a pipe. Returns whether more follows.
 pub(super) fn skip_padding(from: &mut dyn BufRead) -> io::Result<bool> {
     loop {
@@ -13,4 +12,3 @@ pub(super) fn skip_padding(from: &mut dyn BufRead) -> io::Result<bool> {
         }
     }
 }
-

@@ -6,7 +6,6 @@ use std::io::{BufRead, BufReader, Read};
 use super::error::ArchiveError;
 use super::item::{BUFFER_BYTES, ENTRIES_MAX};
 
-
 /// An entry as the archive has it. Nothing in it is checked.
 pub(super) struct RawEntry {
     /// How many entries come before it.
@@ -36,7 +35,6 @@ pub(super) type Visitor<'v> =
 pub(super) fn buffer_for<R: Read>(size: u64, content: R) -> BufReader<R> {
     BufReader::with_capacity(size.clamp(1, BUFFER_BYTES as u64) as usize, content)
 }
-
 
 /// Limits the number of entries of one archive, and their total size.
 pub(super) struct ContentLimits {

@@ -78,8 +78,8 @@ impl<'a> Recording<'a> {
     /// predecessor, so that a rollback of the new name deletes nothing.
     pub(super) fn add_entry(&self, predecessor: Option<UndoMark>) -> io::Result<()> {
         let mut notes = self.recorder.notes(&self.claim.object);
-        notes.first(ARCHIVE, &self.claim.aspect, false);
-        notes.writes(&self.claim.aspect, None, &self.mark.to_string());
+        notes.record_original(ARCHIVE, &self.claim.aspect, false);
+        notes.record_write(&self.claim.aspect, None, &self.mark.to_string());
         notes.save().map_err(io::Error::other)?;
 
         let Some(own) = predecessor.and_then(|_| self.recorder.entry(&self.claim)) else {

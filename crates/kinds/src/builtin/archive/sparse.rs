@@ -29,7 +29,6 @@ pub(super) fn invalid_map() -> io::Error {
     io::Error::other("the map of a sparse file is invalid")
 }
 
-
 impl SparseMap {
     pub(super) fn new(file_bytes: u64) -> Self {
         SparseMap { file_bytes, extents: VecDeque::new() }

@@ -13,7 +13,7 @@ use super::item::{BUFFER_BYTES, Item, Token};
 use super::manifest::{Header, Manifest, Record};
 use crate::names::ARCHIVE;
 use quorate_base::ident::ResourceId;
-use quorate_machine::atomic_write::{state_file, write_state};
+use quorate_machine::resource_state::{state_file, write_state};
 
 const VERSION: u32 = 2;
 

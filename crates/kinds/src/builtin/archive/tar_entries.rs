@@ -10,8 +10,8 @@ use tar::{EntryType, GnuExtSparseHeader, GnuSparseHeader, Header};
 use super::error::ArchiveError;
 use super::raw_entry::{ContentLimits, RawEntry, RawForm, Visitor, buffer_for};
 use super::sparse::{self, Extent, FileContent};
-use crate::shared::paths::entry::nanoseconds;
 use super::tar_extensions::{BLOCK_BYTES, TarExtensions};
+use crate::shared::paths::entry::nanoseconds;
 
 /// The long names and the extensions of one entry are held in memory.
 const EXTENSION_BYTES_MAX: u64 = 16 << 20;
@@ -31,8 +31,6 @@ pub(super) fn starts_with_header(bytes: &[u8]) -> bool {
     computed.set_cksum();
     stored.cksum().is_ok_and(|sum| computed.cksum().ok() == Some(sum))
 }
-
-
 
 /// Reads a stream that is no longer compressed.
 pub(super) struct TarWalk<'a> {

@@ -2,7 +2,6 @@
 
 use std::io;
 
-
 pub(super) const BLOCK_BYTES: usize = 512;
 
 /// What the entries before a file say about it.
@@ -47,4 +46,3 @@ pub(super) fn decimal(digits: &[u8]) -> io::Result<u64> {
     let number = str::from_utf8(digits).ok().and_then(|text| text.parse().ok());
     number.ok_or_else(|| io::Error::other("an extension has an invalid number"))
 }
-

@@ -26,8 +26,8 @@ use quorate_base::disk::CHANGES;
 use quorate_base::ident::{ResourceId, counted};
 use quorate_base::spec::Fields;
 use quorate_base::state_file;
-use quorate_machine::atomic_write::await_changes;
 use quorate_machine::path::clean;
+use quorate_machine::resource_state::await_changes;
 
 /// How many kept paths get an event of their own.
 const KEPT_NAMED: usize = 10;

@@ -6,13 +6,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::contents::Lister;
+use super::digest::digest_of;
 use super::error::{ArchiveError, shown_path};
 use super::item::Item;
 use super::kept::{KeptFiles, PathToKeep};
 use super::manifest::{Manifest, UndoMark};
 use super::neighbours::{Neighbour, Relation, inherit, predecessors};
 use super::origin::Origin;
-use super::digest::digest_of;
 use super::ownership::{self, FormerOwners};
 use super::patterns::Patterns;
 use super::plan::{Plan, Situation};

@@ -11,8 +11,8 @@ use crate::shared::access::key;
 use crate::shared::access::key_file::KeyFile;
 use crate::shared::access::key_search::{KEYS, OLD_KEYS, look_up};
 use crate::shared::edit;
-use quorate_machine::atomic_write::{state_file, write_state};
 use quorate_machine::confine::ConfinedPath;
+use quorate_machine::resource_state::{state_file, write_state};
 
 /// The format version of a [`Record`].
 const VERSION: u32 = 1;

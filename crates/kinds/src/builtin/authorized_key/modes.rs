@@ -12,7 +12,8 @@ use crate::kind::Context;
 use crate::kind::file_edit::Location;
 use crate::shared::access::key::KeyLine;
 use crate::shared::access::key_file::KeyFile;
-use quorate_machine::atomic_write::{open_in, reason};
+use quorate_machine::atomic_write::open_in;
+use quorate_machine::os_error::reason;
 
 const READ: u32 = 0o4;
 const SEARCH: u32 = 0o1;

@@ -12,7 +12,7 @@ use crate::kind::test_run::{build, changed, context, mistakes, would_change};
 use crate::shared::access::key;
 use crate::shared::access::key_search::KEYS;
 use quorate_base::spec::Value;
-use quorate_machine::atomic_write::{state_file, write_state};
+use quorate_machine::resource_state::{state_file, write_state};
 
 const KEY: &str = "AAAAC3NzaC1lZDI1NTE5AAAAIAEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEB";
 

@@ -104,7 +104,7 @@ impl Wanted {
         let draft = || cx.edits.as_ref().and_then(|group| group.content());
         let line = line_of(&key, user, self.line.as_deref(), draft());
         let Some(recorded) = recorded else {
-            notes.first(KIND.name, &aspect, Before { line, key });
+            notes.record_original(KIND.name, &aspect, Before { line, key });
             return notes.save().map(|()| Vec::new());
         };
 

@@ -31,7 +31,9 @@ use crate::kind::{
 };
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Value};
-use quorate_machine::atomic_write::{blocking, open, reason, replace};
+use quorate_machine::atomic_write::{open, replace};
+use quorate_machine::blocking::blocking;
+use quorate_machine::os_error::reason;
 use quorate_machine::process::{run_tool, tool};
 use quorate_machine::systemd::{
     Error, Load, SHUTS_DOWN, Scope, Status, Tracker, Unit, UnitName, is_shutting_down,

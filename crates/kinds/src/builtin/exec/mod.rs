@@ -29,8 +29,9 @@ use crate::kind::{
 };
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Value};
-use quorate_machine::atomic_write::{blocking, state_file};
+use quorate_machine::blocking::blocking;
 use quorate_machine::process::{self, Ended, Limits, Line};
+use quorate_machine::resource_state::state_file;
 
 const FOREIGN_FIELDS: &[(&str, &str)] =
     &[("path", "write `env: {PATH: …}`, or the program's full path in `cmd`")];

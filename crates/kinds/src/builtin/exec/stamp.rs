@@ -8,7 +8,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use super::guard::Times;
-use quorate_machine::atomic_write::{reason, write_state};
+use quorate_machine::os_error::reason;
+use quorate_machine::resource_state::write_state;
 
 /// The present time, in the unit of [`Times`].
 pub(super) fn clock() -> i128 {

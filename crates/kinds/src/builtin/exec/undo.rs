@@ -12,7 +12,7 @@ use crate::kind::{self, Context, Patience, Profile, Room, Stage, Undo, UndoEffec
 use crate::ledger::{self, Claim, Entry, Hold, Part, Recorder, digest};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Value};
-use quorate_machine::atomic_write::blocking;
+use quorate_machine::blocking::blocking;
 
 /// The fields that say where and as whom a command runs.
 const SETTING: [&str; 4] = ["cwd", "env", "user", "group"];

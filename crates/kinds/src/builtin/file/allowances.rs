@@ -1,6 +1,6 @@
 //! The allowances that a collect rule needs for the risky fields of a `file`.
 
-use super::fields::sets_tree_rights;
+use super::fields::sets_tree_permissions;
 use crate::kind::{NeededAllowances, str_field};
 use crate::shared::paths::mode::Mode;
 use quorate_base::spec::rule::Allowance;
@@ -24,7 +24,7 @@ pub(super) fn needed(given: &Fields, all: &Fields) -> NeededAllowances {
             "a symbolic link could expose files on this host".to_owned(),
         ));
     }
-    let is_tree = sets_tree_rights(all);
+    let is_tree = sets_tree_permissions(all);
     if is_tree {
         needs.push((
             Allowance::Power,

@@ -7,15 +7,17 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use super::mirror::Source;
-use super::plan::{Body, Fragment, Observed, narrowed};
+use super::observed::Observed;
+use super::plan::narrow_to_fragments;
 use super::template;
 use super::tree::COPIED_BITS;
+use super::wanted::{Body, Fragment};
 use crate::shared::http::download::Download;
 use crate::shared::paths::entry::{CONTENT_MAX, DirEntry, EntryInfo, Filling, open_source};
 use crate::shared::paths::job::{FileJob, Trouble};
 use crate::shared::paths::privacy;
 use quorate_base::disk::TEMPORARY;
-use quorate_machine::atomic_write::reason;
+use quorate_machine::os_error::reason;
 use quorate_machine::{directory, line_end};
 
 /// The source of the wanted content.
@@ -47,9 +49,10 @@ pub(super) enum Material<'a> {
 impl<'a> Material<'a> {
     pub(super) fn gather(body: &'a Body, job: &FileJob<'_>) -> Result<Self, Trouble> {
         match body {
-            Body::Any | Body::TreeRights(_) | Body::Link(_) | Body::Tree { source: None, .. } => {
-                Ok(Material::Any)
-            }
+            Body::Any
+            | Body::TreePermissions(_)
+            | Body::Link(_)
+            | Body::Tree { source: None, .. } => Ok(Material::Any),
             Body::Content(content) => Ok(Material::Bytes(content.bytes())),
             Body::Download(download) => Ok(Material::Download(download)),
             Body::Copy(source) => copy(source),
@@ -73,7 +76,9 @@ impl<'a> Material<'a> {
         match self {
             Material::Any | Material::Bytes(_) | Material::Download(_) => None,
             Material::Joined { mode, .. } => match *observed {
-                Observed::File { attributes, .. } => mode.and_then(|all| narrowed(attributes, all)),
+                Observed::File { attributes, .. } => {
+                    mode.and_then(|all| narrow_to_fragments(attributes, all))
+                }
                 _ => mode.map(|all| all & COPIED_BITS),
             },
             Material::File { mode, .. }
@@ -165,7 +170,7 @@ pub(super) fn sources(body: &Body) -> Vec<PathBuf> {
             }
         }
         Body::Any
-        | Body::TreeRights(_)
+        | Body::TreePermissions(_)
         | Body::Content(_)
         | Body::Link(_)
         | Body::Tree { .. }

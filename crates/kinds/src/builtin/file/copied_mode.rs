@@ -10,8 +10,8 @@ use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use super::plan::Body;
 use super::tree::COPIED_BITS;
+use super::wanted::Body;
 use super::{KIND, content, fields};
 use crate::kind::fields::flag;
 use crate::kind::{GraphView, managed_paths};

@@ -15,9 +15,12 @@ use nix::errno::Errno;
 use nix::unistd::{Group, User};
 
 use super::content::{Material, sources};
+use super::describe::describe;
 use super::mirror::{Mirror, managed_below};
-use super::plan::{Action, Body, Observed, State, Wanted, describe, in_turn, plan};
+use super::observed::Observed;
+use super::plan::{Action, pair_with_removals, plan};
 use super::undo::{Intent, record_parents};
+use super::wanted::{Body, State, Wanted};
 use super::{copied_mode, staged};
 use crate::kind::refreshes::await_records;
 use crate::kind::{Context, Outcome, Preview};
@@ -29,10 +32,11 @@ use crate::shared::paths::private_content::{self, PathFacts, Written};
 use crate::shared::paths::root::Root;
 use crate::shared::paths::snapshot::link_token;
 use quorate_base::disk::Survives;
-use quorate_machine::atomic_write::{reason, unlinked};
+use quorate_machine::atomic_write::hard_link_note;
 use quorate_machine::confine::ConfinedPath;
 use quorate_machine::directory::{OpenDirectories, OpenDirectory, missing};
 use quorate_machine::obstacle::remedy;
+use quorate_machine::os_error::reason;
 use quorate_machine::path_lock;
 use quorate_machine::permissions::{Ids, WantedPermissions};
 use quorate_machine::replaced::OldFile;
@@ -50,7 +54,7 @@ pub(super) fn run(path: &Path, wanted: &Wanted, cx: &Context) -> Result<Outcome,
     // If the resource manages a directory tree, bypass the cache of open directories. Such a run
     // can take a long time, and the cache would keep the parent directory locked for all that time.
     let none = OpenDirectories::default();
-    let directories = if matches!(wanted.body, Body::Tree { .. } | Body::TreeRights(_)) {
+    let directories = if matches!(wanted.body, Body::Tree { .. } | Body::TreePermissions(_)) {
         &none
     } else {
         &cx.directories
@@ -170,9 +174,9 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &FileJob<'a>) -> Result<Out
     }
     let rewrites = actions.iter().any(|action| matches!(action, Action::Write { new: false, .. }));
     let seen = way.as_ref().filter(|_| rewrites).and_then(|way| DirEntry::of(way).look().ok()?);
-    let unlinked = unlinked(seen.is_some_and(|seen| seen.has_other_names));
+    let unlinked = hard_link_note(seen.is_some_and(|seen| seen.has_other_names));
     let has_records = job.apply && !actions.is_empty() && job.announce_change();
-    if let ([Action::Write { rights, new }], Some(way)) = (&actions[..], &way)
+    if let ([Action::Write { permissions: rights, new }], Some(way)) = (&actions[..], &way)
         && job.apply
         && (!new || has_records)
         && leave_to_batch(way, path, &mut material, wanted, (*rights, *new), job)
@@ -184,7 +188,7 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &FileJob<'a>) -> Result<Out
     }
     let old = way.as_ref().filter(|_| rewrites).map(|way| DirEntry::of(way).open().ok());
     let mut old = old.map(|file| OldFile::new(file, sources(&wanted.body)));
-    for (room, action) in in_turn(&actions).filter(|_| job.apply) {
+    for (room, action) in pair_with_removals(&actions).filter(|_| job.apply) {
         let done = perform(&mut way, path, &mut material, wanted, (room, action), job);
         let Err(error) = done else {
             // A later action may fail.
@@ -229,7 +233,7 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &FileJob<'a>) -> Result<Out
         let separator = if words.is_empty() || below.is_empty() { "" } else { ", " };
         words = words + separator + &below;
     }
-    if let (Body::TreeRights(modes), Some(way)) = (&wanted.body, &way)
+    if let (Body::TreePermissions(modes), Some(way)) = (&wanted.body, &way)
         && (job.apply || matches!(observed, Observed::Directory { .. }))
         && let Some(below) = modes.converge(path, DirEntry::of(way), ids, job)?
     {
@@ -307,7 +311,7 @@ fn implied_mode(
 /// Whether all users could read what these actions write, although the site does not say so.
 fn exposes(wanted: &Wanted, actions: &[Action]) -> bool {
     let is_open = |action: &Action| match action {
-        Action::Write { rights, .. } => !rights.mode.is_some_and(privacy::is_private),
+        Action::Write { permissions: rights, .. } => !rights.mode.is_some_and(privacy::is_private),
         _ => false,
     };
     let is_declared = wanted.mode.is_some()
@@ -545,7 +549,7 @@ fn perform<'a>(
             place.replace(Filling::Bytes(&[]), rights, new, |_| make_room(), job.mover)
         }
         Action::MakeFile(rights) => place.make_file(rights.ids, rights.mode),
-        Action::Write { rights, new } => {
+        Action::Write { permissions: rights, new } => {
             let last = |name: &Path| {
                 job.validation.map_or(Ok(()), |it| it.judge(path, name))?;
                 make_room()

@@ -5,8 +5,8 @@ use std::borrow::Cow;
 use std::path::{Path, PathBuf};
 
 use super::path::{clean_path, declared_path};
-use super::plan::{Body, Declared, Fragment, State, Wanted};
 use super::tree_permissions::TreeModes;
+use super::wanted::{Body, DeclaredContent, Fragment, State, Wanted};
 use crate::kind::fields::{flag, has_nul, list, mistake, no_nul, text, too_long};
 use crate::kind::validation::Changes;
 use crate::kind::{FieldError, VALIDATE, str_field, validation};
@@ -70,10 +70,10 @@ pub(super) fn wanted(
         (.., Some(fragments)) => Body::Fragments(fragments),
         _ if template.is_some() => Body::Template(template.unwrap_or_default()),
         _ if purge => Body::Tree { source: None, purge },
-        _ if directory && sets_tree_rights(fields) => {
+        _ if directory && sets_tree_permissions(fields) => {
             let files = mode.take();
             mode = dirmode.or(files.as_ref().map(Mode::for_directories));
-            Body::TreeRights(Box::new(TreeModes { files, directories: mode.clone() }))
+            Body::TreePermissions(Box::new(TreeModes { files, directories: mode.clone() }))
         }
         _ => download.map_or(Body::Any, Body::Download),
     };
@@ -197,7 +197,7 @@ pub(crate) fn check_mode(
 }
 
 /// Whether the fields of a directory set the owner, group or mode of all that it contains.
-pub(crate) fn sets_tree_rights(fields: &Fields) -> bool {
+pub(crate) fn sets_tree_permissions(fields: &Fields) -> bool {
     let has = |name: &&str| fields.contains_key(name);
     flag(fields, "recurse")
         && !flag(fields, "purge")
@@ -211,8 +211,8 @@ fn check_content(
     directory: bool,
     state: State,
     errors: &mut Vec<FieldError>,
-) -> Option<Declared> {
-    let content = Declared::of(fields)?;
+) -> Option<DeclaredContent> {
+    let content = DeclaredContent::from_fields(fields)?;
     check_filled("content", directory, state, errors);
     let bytes = content.bytes().len();
     if bytes > CONTENT_MAX {
@@ -439,7 +439,7 @@ fn check_recurse(fields: &Fields, spot: &Spot<'_>, errors: &mut Vec<FieldError>)
     if purge && absent {
         refuse("purge", "`purge` contradicts `state: absent`", "remove `purge`");
     }
-    let sets_rights = spot.directory && sets_tree_rights(fields);
+    let sets_rights = spot.directory && sets_tree_permissions(fields);
     if !sets_rights && text(fields, "dirmode").is_some() {
         refuse(
             "dirmode",

@@ -9,7 +9,7 @@ use crate::builtin::pkg::sources::undo::hinders;
 use crate::kind;
 use crate::kind::{Context, Newcomer, UndoJob, str_field};
 use crate::ledger::Part;
-use quorate_machine::atomic_write::blocking;
+use quorate_machine::blocking::blocking;
 
 /// Whether the file of an entry must go for a new source, which is a `repository` or a `file`.
 /// Any other old source goes last, because an old package may have to come back from it.

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use super::fields::sets_tree_rights;
+use super::fields::sets_tree_permissions;
 use crate::kind::fields::{flag, text};
 use crate::kind::{InGraph, UnpackedTree, removes, unpacked_archives};
 use quorate_base::ident::ResourceId;
@@ -162,7 +162,7 @@ impl Overrides {
         };
 
         self.paths.entry(path.to_owned()).or_default().add(decided);
-        if decided.content || (!decided.edited && sets_tree_rights(fields)) {
+        if decided.content || (!decided.edited && sets_tree_permissions(fields)) {
             self.trees.entry(path.to_owned()).or_default().add(decided);
         }
     }

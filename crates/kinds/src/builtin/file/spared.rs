@@ -14,7 +14,8 @@ use std::path::{Path, PathBuf};
 use super::tree::Step;
 use crate::shared::paths::job::Trouble;
 use quorate_base::ident::ResourceId;
-use quorate_machine::atomic_write::{reason, state_file, write_state};
+use quorate_machine::os_error::reason;
+use quorate_machine::resource_state::{state_file, write_state};
 
 /// The list of files in one directory that `purge` must not remove yet. The list is stored in the
 /// state directory.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use tempfile::TempDir;
 
-use super::FIELDS;
+use super::field_table::FIELDS;
 use crate::kind::test_run::{build_values, changed, context, would_change};
 use crate::kind::{Context, FieldError, FieldType, Outcome, PathsInGraph, Resource};
 use quorate_base::spec::Value;

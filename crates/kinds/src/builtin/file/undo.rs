@@ -23,7 +23,7 @@ use crate::kind::{
     UndoEffect, UndoJob, VALIDATE,
 };
 use crate::ledger::snapshot::{DIRECTORY, MISSING, Snapshot};
-use crate::ledger::{Claim, Entry, Fate, Ledger, Notes, Part, Recorder, digest};
+use crate::ledger::{Claim, Entry, Fate, Ledger, ObjectNotes, Part, Recorder, digest};
 use crate::names::ARCHIVE;
 use crate::risk::Risk;
 use crate::shared::access::{lockout, rules};
@@ -34,8 +34,9 @@ use quorate_base::disk::RECORDS;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 use quorate_base::state_file::{self, Survives};
-use quorate_machine::atomic_write::{explain, reason};
+use quorate_machine::atomic_write::explain;
 use quorate_machine::directory::{OpenDirectory, missing};
+use quorate_machine::os_error::reason;
 use quorate_machine::permissions::{Attributes, Ids, WantedPermissions};
 use quorate_machine::{path, path_lock, small_file};
 
@@ -109,9 +110,9 @@ impl Intent<'_> {
             self.spare_work_of_others(entry)?;
             recorder.take_over(entry.n)?;
         }
-        let is_first = notes.first(KIND, &Part::Existence, seen.is_some());
+        let is_first = notes.record_original(KIND, &Part::Existence, seen.is_some());
         if self.new.as_deref() == Some(DIRECTORY) {
-            notes.creates_directory();
+            notes.record_new_directory();
         }
         self.note_rights(&mut notes, seen);
         let is_ours = is_first && seen.is_none()
@@ -134,9 +135,9 @@ impl Intent<'_> {
         }
         let place = self.place.filter(|_| seen.is_some());
         let (now, content) = Snapshot::at(place).map_err(|error| self.unreadable(&error))?;
-        notes.first(KIND, &part, &now);
+        notes.record_original(KIND, &part, &now);
         let Some(new) = &self.new else { return notes.save() };
-        notes.writes(&part, Some(&now.token()), new);
+        notes.record_write(&part, Some(&now.token()), new);
         notes.save()?;
         if let (false, Snapshot::File { sha256, .. }) = (is_ours, &now)
             && let Some(entry) = notes.get(&part)
@@ -173,7 +174,7 @@ impl Intent<'_> {
         ))
     }
 
-    fn note_rights(&self, notes: &mut Notes<'_>, seen: Option<EntryInfo>) {
+    fn note_rights(&self, notes: &mut ObjectNotes<'_>, seen: Option<EntryInfo>) {
         let WantedPermissions { ids, mode } = self.rights;
         for (part, wanted) in [(Part::Mode, mode), (Part::Owner, ids.uid), (Part::Group, ids.gid)] {
             let Some(wanted) = wanted else { continue };
@@ -181,8 +182,12 @@ impl Intent<'_> {
                 self.new.is_some() && (it.sort != EntryKind::File || !self.has_content)
             };
             let now = seen.filter(|it| !is_replaced(it)).map(|it| attribute(&part, it.attributes));
-            notes.first(KIND, &part, now);
-            notes.writes(&part, now.map(|now| now.to_string()).as_deref(), &wanted.to_string());
+            notes.record_original(KIND, &part, now);
+            notes.record_write(
+                &part,
+                now.map(|now| now.to_string()).as_deref(),
+                &wanted.to_string(),
+            );
         }
     }
 
@@ -230,8 +235,8 @@ pub fn unrestored_original(entry: &Entry, state_dir: &Path) -> Option<Vec<u8>> {
 pub(crate) fn record_parents(parents: &[&Path], recorder: &Recorder) -> Result<(), String> {
     parents.iter().filter_map(|parent| parent.to_str()).try_for_each(|parent| {
         let mut notes = recorder.notes(parent);
-        notes.first(KIND, &Part::Existence, false);
-        notes.creates_directory();
+        notes.record_original(KIND, &Part::Existence, false);
+        notes.record_new_directory();
         notes.save()
     })
 }
@@ -257,7 +262,7 @@ impl Undo for Files {
                 .map(|it| Part::Tree(it.to_owned())),
         ];
         let mut parts = Vec::from_iter(parts.into_iter().flatten());
-        if super::fields::sets_tree_rights(fields) {
+        if super::fields::sets_tree_permissions(fields) {
             parts.extend(Attribute::declared(fields).map(Attribute::part));
         }
         Claim::all(&path::clean(&path), parts)

@@ -15,7 +15,7 @@ use super::undo::{Before, Lines, Place, is_addition};
 use crate::kind::fields::Reader;
 use crate::kind::file_edit::Edit;
 use crate::kind::{Context, Undo as _};
-use crate::ledger::{Claim, Entry, Ledger, Notes, Part, digest};
+use crate::ledger::{Claim, Entry, Ledger, ObjectNotes, Part, digest};
 use crate::shared::lines;
 use crate::shared::lines::split_mark;
 use quorate_base::ident::ResourceId;
@@ -92,7 +92,7 @@ impl<'a> Placing<'a> {
     }
 
     /// Like [`Wanted::note`].
-    pub(super) fn note(&self, notes: &mut Notes<'_>, old: &[u8], new: Option<&[u8]>) {
+    pub(super) fn note(&self, notes: &mut ObjectNotes<'_>, old: &[u8], new: Option<&[u8]>) {
         let own = || spans::span_token(&self.wanted.lines);
         match self.earlier_text(split_mark(old).1) {
             // The next run sees whether the write has succeeded.

@@ -13,7 +13,7 @@ use crate::kind::{
     PUT_BACK, Passage, Profile, REMOVE, Reverted, TextUndo, Undo, UndoEffect, UndoJob, VALIDATE,
     removes,
 };
-use crate::ledger::{Claim, Entry, Notes, Part, digest};
+use crate::ledger::{Claim, Entry, ObjectNotes, Part, digest};
 use crate::risk::Risk;
 use crate::shared::access::rules;
 use crate::shared::access::rules::{may_restore_rules, profile_of_edit};
@@ -78,7 +78,7 @@ impl Wanted {
         Part::Line(digest(format!("{}\n{search}", self.present)))
     }
 
-    pub(super) fn note(&self, notes: &mut Notes<'_>, old: &[u8], new: Option<&[u8]>) {
+    pub(super) fn note(&self, notes: &mut ObjectNotes<'_>, old: &[u8], new: Option<&[u8]>) {
         let old = split_mark(old).1;
         let new = new.map(|new| split_mark(new).1);
         let before = match (self.present, new) {
@@ -91,12 +91,12 @@ impl Wanted {
         };
 
         let part = self.part();
-        if notes.first("line", &part, before) {
-            notes.writes(&part, None, &digest(&self.lines[0]));
+        if notes.record_original("line", &part, before) {
+            notes.record_write(&part, None, &digest(&self.lines[0]));
         }
     }
 
-    fn note_spans(&self, notes: &mut Notes<'_>, old: &[u8], has_change: bool) {
+    fn note_spans(&self, notes: &mut ObjectNotes<'_>, old: &[u8], has_change: bool) {
         let lines = lines::of(old);
         let splices = self.splices(&lines).unwrap_or_default();
         if splices.is_empty() {
@@ -105,11 +105,11 @@ impl Wanted {
 
         let part = self.part();
         let originals = splices.iter().map(|splice| Original::of(splice, &lines)).collect();
-        notes.first("line", &part, Before::Replaced(originals));
+        notes.record_original("line", &part, Before::Replaced(originals));
         if has_change {
             let now = spans::token(splices.iter().map(|splice| &lines[splice.old.clone()]));
             let new = spans::token(splices.iter().map(|splice| &splice.new[..]));
-            notes.writes(&part, Some(&now), &new);
+            notes.record_write(&part, Some(&now), &new);
         }
     }
 }

@@ -14,9 +14,10 @@ use super::table::{self, Active, MOUNTINFO};
 use super::{FSTAB, Mount};
 use crate::kind::{Context, Outcome, needs_root};
 use crate::shared::edit;
-use quorate_machine::atomic_write::{blocking, reason};
+use quorate_machine::blocking::blocking;
 use quorate_machine::confine::ConfinedPath;
 use quorate_machine::directory::missing;
+use quorate_machine::os_error::reason;
 use quorate_machine::{process, systemd};
 
 pub(super) async fn converge(mount: &Mount, cx: &Context) -> Result<Outcome, String> {

@@ -18,7 +18,7 @@ use crate::kind::{
 };
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
-use quorate_machine::atomic_write::blocking;
+use quorate_machine::blocking::blocking;
 
 const FIELDS: &[FieldDef] = &[
     FieldDef::text("body", "the message"),

@@ -6,7 +6,7 @@ use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 
 use super::Message;
-use quorate_machine::atomic_write::reason;
+use quorate_machine::os_error::reason;
 
 /// The socket of the journal.
 pub(super) const JOURNAL: &str = "/run/systemd/journal/socket";

@@ -13,7 +13,7 @@ use tempfile::TempDir;
 use tokio_util::sync::CancellationToken;
 
 use super::locks;
-use quorate_machine::atomic_write::reason;
+use quorate_machine::os_error::reason;
 use quorate_machine::process::environment;
 use quorate_machine::systemd;
 

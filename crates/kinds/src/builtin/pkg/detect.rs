@@ -1,9 +1,8 @@
 //! Finds out which package manager the host has.
 
-use super::manager::Manager;
 use super::apt::Apt;
 use super::dnf::Dnf;
-
+use super::manager::Manager;
 
 pub(super) fn host_manager() -> Result<&'static dyn Manager, String> {
     if Apt::is_used() {
@@ -16,4 +15,3 @@ pub(super) fn host_manager() -> Result<&'static dyn Manager, String> {
          resource to other hosts with `hosts`"
         .to_owned())
 }
-

@@ -9,7 +9,9 @@ use super::KIND;
 use crate::kind::Context;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Value};
-use quorate_machine::atomic_write::{blocking, explain, state_file, write_state};
+use quorate_machine::atomic_write::explain;
+use quorate_machine::blocking::blocking;
+use quorate_machine::resource_state::{state_file, write_state};
 
 pub(super) const FIELD: &str = "allowdowngrade";
 

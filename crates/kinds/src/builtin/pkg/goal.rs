@@ -41,7 +41,6 @@ pub(super) fn is_package_name(name: &str) -> bool {
     name.splitn(2, ':').all(is_word)
 }
 
-
 /// A change of what the package manager notes about an installed package.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Mark {

@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
-use quorate_machine::atomic_write::write_state;
+use quorate_machine::resource_state::write_state;
 use quorate_machine::source::{Reporter, Source};
 
 /// The pause after the first failure. It doubles with each further one, up to about an hour.

@@ -14,8 +14,8 @@ use super::database::digest;
 use super::goal::{Goal, State};
 use crate::kind::fields::Reader;
 use quorate_base::ident::shown;
-use quorate_machine::atomic_write::reason;
 use quorate_machine::directory;
+use quorate_machine::os_error::reason;
 
 /// Both formats give three lines: the name and version, the provided names, and the related names.
 const DEB_FORMAT: &str = "--showformat=${Package} ${Version}\\n${Provides}\\n\

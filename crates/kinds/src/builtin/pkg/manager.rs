@@ -84,4 +84,3 @@ pub(super) trait Manager: Sync {
     fn apply(&self, goals: &[&Goal], session: &Session) -> Result<(), Failure>;
     fn mark(&self, mark: Mark, names: &[&str], session: &Session) -> Result<(), String>;
 }
-

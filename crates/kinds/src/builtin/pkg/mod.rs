@@ -17,16 +17,15 @@ use crate::kind::{
 };
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Value};
-use quorate_machine::atomic_write::blocking;
+use quorate_machine::blocking::blocking;
 use quorate_machine::source::Source;
 use quorate_machine::systemd;
 
 pub(super) mod apt;
-mod detect;
-mod versions;
 mod command;
 mod companions;
 mod database;
+mod detect;
 pub(super) mod dnf;
 mod downgrade;
 mod goal;
@@ -44,6 +43,7 @@ pub(super) mod sources;
 mod tests;
 mod transaction;
 pub(crate) mod undo;
+mod versions;
 
 pub use self::undo::depends_on_other_undos;
 pub(crate) use self::undo::{object, owners};

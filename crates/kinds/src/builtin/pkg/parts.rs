@@ -12,17 +12,15 @@ use serde::{Deserialize, Serialize};
 use super::KIND;
 use super::database::Database;
 use super::goal::{Goal, State};
-use super::versions::{fits, Upgrade, Versions};
 use super::manager::{Manager, Simulation};
+use super::versions::{Upgrade, Versions, fits};
 use quorate_base::ident::ResourceId;
-use quorate_machine::atomic_write::{state_file, write_state};
+use quorate_machine::resource_state::{state_file, write_state};
 
 /// The format version of the file with the upgrades of a package.
 const VERSION: u32 = 1;
 /// How many upgrades of a package are remembered. The store keeps as many deploys.
 const UPGRADES_KEPT: usize = 50;
-
-
 
 #[derive(Serialize, Deserialize)]
 struct StoredUpgrades {

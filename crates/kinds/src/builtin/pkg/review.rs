@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use super::database::Database;
 use super::goal::{Goal, State};
-use super::versions::fits;
 use super::manager::{Manager, Offer, Simulation};
+use super::versions::fits;
 
 /// How many packages or versions an error lists.
 const LISTED_MAX: usize = 8;

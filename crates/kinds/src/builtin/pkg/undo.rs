@@ -13,7 +13,8 @@ use super::keys::is_source_list;
 use super::local::PackageFile;
 use super::manager::Manager;
 use super::review::{Rejection, review};
-use super::{KIND, Pkg, downgrade, parts, sources, detect};
+use super::versions::Versions;
+use super::{KIND, Pkg, detect, downgrade, parts, sources};
 use crate::kind::{
     self, Context, Newcomer, PUT_BACK, Patience, Profile, REMOVE, Resource, Room, Stage, Undo,
     UndoEffect, UndoJob, Verb,
@@ -23,8 +24,7 @@ use crate::risk::Risk;
 use crate::shared::access::lockout::{Loss, SSH_SERVERS, SUDO, is_server};
 use quorate_base::ident::{ResourceId, listed};
 use quorate_base::spec::{Fields, Value};
-use quorate_machine::atomic_write::blocking;
-use super::versions::Versions;
+use quorate_machine::blocking::blocking;
 
 /// Without these, the host could not receive a correction.
 const VITAL: [&str; 3] = ["quorate", "etcd", "etcd-server"];

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Serialize, Deserialize};
-
+use serde::{Deserialize, Serialize};
 
 /// The version of each package.
 pub(super) type Versions = BTreeMap<String, String>;
@@ -21,4 +20,3 @@ pub(super) struct Upgrade {
 pub(super) fn fits(pattern: &str, version: &str) -> bool {
     pattern.strip_suffix('*').map_or(pattern == version, |start| version.starts_with(start))
 }
-

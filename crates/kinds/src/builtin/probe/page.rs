@@ -19,7 +19,7 @@ use crate::shared::http::route::{mention, origin};
 use crate::shared::http::tls_failure::{self, Trust};
 use quorate_base::ident::shown_up_to;
 use quorate_base::secrets;
-use quorate_machine::atomic_write::reason;
+use quorate_machine::os_error::reason;
 
 /// How much of an answer is read.
 const BODY_BYTES_MAX: u64 = 1 << 20;

@@ -14,7 +14,7 @@ use crate::builtin::exec::main_command;
 use crate::kind::fields::Reader;
 use crate::shared::http::download::server_of;
 use quorate_base::task;
-use quorate_machine::atomic_write::reason;
+use quorate_machine::os_error::reason;
 use quorate_machine::process::Line;
 
 /// The time limit of a request only frees its thread, and expires after that of the attempt.

@@ -34,7 +34,8 @@ use super::certificate::CertificateFacts;
 use crate::shared::http::request::{client_config, crypto_provider};
 use crate::shared::http::route::origin;
 use crate::shared::http::tls_failure::USABLE_KEYS;
-use quorate_machine::atomic_write::{open, reason};
+use quorate_machine::atomic_write::open;
+use quorate_machine::os_error::reason;
 
 /// A bundle of all public authorities has a quarter of this size.
 const FILE_BYTES_MAX: u64 = 1 << 20;

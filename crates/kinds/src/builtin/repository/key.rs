@@ -11,8 +11,9 @@ use crate::kind::Context;
 use crate::kind::fields::Reader;
 use crate::ledger::digest;
 use crate::shared::http::download::{Capped, parse_digest, parse_url, receive};
-use quorate_machine::atomic_write::{reason, state_file, write_state};
 use quorate_machine::directory;
+use quorate_machine::os_error::reason;
+use quorate_machine::resource_state::{state_file, write_state};
 
 /// Even a whole keyring of a distribution is much smaller.
 const KEY_BYTES_MAX: u64 = 1 << 20;

@@ -31,7 +31,7 @@ use crate::kind::{
 use crate::shared::edit;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Value};
-use quorate_machine::atomic_write::blocking;
+use quorate_machine::blocking::blocking;
 use quorate_machine::obstacle::OTHER_WRITER;
 use quorate_machine::source::Source;
 

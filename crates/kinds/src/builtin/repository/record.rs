@@ -9,7 +9,7 @@ use crate::kind::Context;
 use crate::ledger::{self, digest};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
-use quorate_machine::atomic_write::{state_file, write_state};
+use quorate_machine::resource_state::{state_file, write_state};
 
 pub(super) const FORMAT: u32 = 1;
 

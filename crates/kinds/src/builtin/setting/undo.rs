@@ -12,7 +12,7 @@ use crate::kind::fields::Reader;
 use crate::kind::{
     PUT_BACK, Passage, Profile, REMOVE, Reverted, TextUndo, Undo, UndoEffect, UndoJob, VALIDATE,
 };
-use crate::ledger::{Claim, Entry, Notes, Part, digest};
+use crate::ledger::{Claim, Entry, ObjectNotes, Part, digest};
 use crate::risk::Risk;
 use crate::shared::access::rules::{may_restore_rules, profile_of_edit};
 use crate::shared::lines::{self, Removed, split_mark};
@@ -87,7 +87,7 @@ impl Setting {
         Claim::all(&self.path.to_string_lossy(), parts)
     }
 
-    pub(crate) fn note(&self, notes: &mut Notes<'_>, old: &[u8], new: Option<&[u8]>) {
+    pub(crate) fn note(&self, notes: &mut ObjectNotes<'_>, old: &[u8], new: Option<&[u8]>) {
         let (sections, part) = self.parts();
         if new.is_none() && (self.value.is_none() || notes.get(&part).is_some()) {
             return;
@@ -102,7 +102,11 @@ impl Setting {
             if let Address::Json { objects, .. } = &self.address {
                 for (depth, section) in sections.iter().enumerate() {
                     if object_in(old, &objects[..depth]).is_none() {
-                        notes.first(KIND, section, Section::Object(objects[..depth].to_vec()));
+                        notes.record_original(
+                            KIND,
+                            section,
+                            Section::Object(objects[..depth].to_vec()),
+                        );
                     }
                 }
             } else if from.as_ref().map(|it| it.start) != to.as_ref().map(|it| it.start)
@@ -111,8 +115,16 @@ impl Setting {
                 lines = lines::removed(old, &old_rest);
                 let added = lines::removed(&new_rest, &old_rest);
                 if let Some(heading) = added.iter().find(|it| !it.text.0.trim_ascii().is_empty()) {
-                    notes.first(KIND, &sections[0], Section::Heading(heading.text.clone()));
-                    notes.writes(&sections[0], None, if added.len() > 1 { GAP } else { "no gap" });
+                    notes.record_original(
+                        KIND,
+                        &sections[0],
+                        Section::Heading(heading.text.clone()),
+                    );
+                    notes.record_write(
+                        &sections[0],
+                        None,
+                        if added.len() > 1 { GAP } else { "no gap" },
+                    );
                 }
             }
             let before = Before {
@@ -121,9 +133,9 @@ impl Setting {
                 value: from.clone().map(|range| Bytes(old[range].to_vec())),
                 lines,
             };
-            notes.first(KIND, &part, before);
+            notes.record_original(KIND, &part, before);
         }
-        notes.writes(&part, Some(&token(old, from)), &token(new, to));
+        notes.record_write(&part, Some(&token(old, from)), &token(new, to));
     }
 
     fn put_back(&self, text: &[u8], before: &Before, written: &[String]) -> Reverted {

@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use quorate_machine::atomic_write::write_state;
+use quorate_machine::resource_state::write_state;
 
 /// The kernel stamps files with a clock that lags by up to this much.
 const CLOCK_TICK: Duration = Duration::from_millis(10);

@@ -32,7 +32,8 @@ use crate::kind::{
 };
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
-use quorate_machine::atomic_write::{blocking, state_file, write_state};
+use quorate_machine::blocking::blocking;
+use quorate_machine::resource_state::{state_file, write_state};
 use quorate_machine::systemd::{Error, Scope, Tracker, UnitName};
 
 const FIELDS: &[FieldDef] = &[

@@ -13,7 +13,8 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 
-use quorate_machine::atomic_write::{blocking, reason};
+use quorate_machine::blocking::blocking;
+use quorate_machine::os_error::reason;
 
 use super::setting::{Setting, ini};
 use crate::kind::fields::{Reader, text, with_state_absent};

@@ -17,10 +17,12 @@ use crate::kind::file_edit::{
     Edit, EditPlan, Location, SaveHook, Swapped, has_other_names, prepare, read, replace,
 };
 use crate::kind::{Context, Outcome, Preview, Validation, Watch};
-use crate::ledger::{Notes, Part, digest};
-use quorate_machine::atomic_write::{NewFile, blocking, open_in, reason, unlinked};
+use crate::ledger::{ObjectNotes, Part, digest};
+use quorate_machine::atomic_write::{NewFile, hard_link_note, open_in};
+use quorate_machine::blocking::blocking;
 use quorate_machine::confine::ConfinedPath;
 use quorate_machine::directory::{LINKS_MAX, OpenDirectory, led_to, link_at};
+use quorate_machine::os_error::reason;
 use quorate_machine::replaced::{COPY_BYTES_MAX, Replaced};
 use quorate_machine::{line_end, path_lock};
 
@@ -81,7 +83,7 @@ pub(crate) fn part(
     path: &Path,
     cx: &Context,
     plan: impl Fn(&[u8]) -> EditPlan,
-    note: impl Fn(&mut Notes<'_>, &[u8], Option<&[u8]>),
+    note: impl Fn(&mut ObjectNotes<'_>, &[u8], Option<&[u8]>),
 ) -> Result<Outcome, String> {
     content_part(path, false, cx, plan, note)
 }
@@ -92,7 +94,7 @@ pub(crate) fn content_part(
     is_private: bool,
     cx: &Context,
     plan: impl Fn(&[u8]) -> EditPlan,
-    note: impl Fn(&mut Notes<'_>, &[u8], Option<&[u8]>),
+    note: impl Fn(&mut ObjectNotes<'_>, &[u8], Option<&[u8]>),
 ) -> Result<Outcome, String> {
     let mut target = path.to_owned();
     if cx.within.is_none() && path.is_symlink() {
@@ -129,10 +131,14 @@ pub(crate) fn content_part(
             .filter(|_| (cx.apply || new.is_none()) && can_exist())
         {
             let mut notes = recorder.notes(object);
-            notes.first("file", &Part::Existence, old.is_some());
+            notes.record_original("file", &Part::Existence, old.is_some());
             let bytes = old.unwrap_or_default();
             if new.is_some_and(|new| new.ends_with(b"\n")) && !line_end::missing(bytes).is_empty() {
-                notes.first("line", &Part::LineBreak, lines::of(bytes).last().map(digest));
+                notes.record_original(
+                    "line",
+                    &Part::LineBreak,
+                    lines::of(bytes).last().map(digest),
+                );
             }
             match &*swapped.borrow() {
                 Some(Swapped { cleared, edit }) => {
@@ -236,7 +242,7 @@ fn change(
             let old = read(at)?;
             let planned = prepare(at, old.as_ref().map(|old| &*old.bytes), plan, save)?;
             let Some(Edit { content, step }) = planned else { return Ok(Outcome::Unchanged) };
-            let words = step.to_owned() + unlinked(has_other_names(old.as_ref()));
+            let words = step.to_owned() + hard_link_note(has_other_names(old.as_ref()));
             if !apply {
                 return Ok(Outcome::WouldChange(words));
             }

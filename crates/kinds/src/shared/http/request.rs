@@ -13,7 +13,7 @@ use ureq::{Agent, Body, Error};
 use super::download::server_of;
 use super::route;
 use super::tls_failure::{self, Trust};
-use quorate_machine::atomic_write::reason;
+use quorate_machine::os_error::reason;
 
 /// The limit of curl.
 const REDIRECTS_MAX: usize = 50;

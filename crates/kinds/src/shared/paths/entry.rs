@@ -406,7 +406,8 @@ impl<'a> DirEntry<'a> {
         selinux::label_entry(self.dir, self.name, self.name)?;
         self.chown(ids)?;
         let found = || Ok(fstatat(self.dir, self.name, AtFlags::AT_SYMLINK_NOFOLLOW)?.st_mode);
-        let mode = mode.map_or_else(|| mode_under_usual_umask(first, found), |mode| Ok(Some(mode)))?;
+        let mode =
+            mode.map_or_else(|| mode_under_usual_umask(first, found), |mode| Ok(Some(mode)))?;
         mode.map_or(Ok(()), |mode| self.set_mode(mode))
     }
 
@@ -598,7 +599,10 @@ fn finish(
 ///
 /// The caller applies the result with `chmod`. Returns `None` if the umask is already 022, or if a
 /// default ACL determined the permissions.
-fn mode_under_usual_umask(first: Mode, found: impl FnOnce() -> io::Result<u32>) -> io::Result<Option<u32>> {
+fn mode_under_usual_umask(
+    first: Mode,
+    found: impl FnOnce() -> io::Result<u32>,
+) -> io::Result<Option<u32>> {
     let mask = umask();
     if mask == USUAL_MASK {
         return Ok(None);
@@ -721,7 +725,8 @@ mod tests {
         let cancel = CancellationToken::new();
         for (bytes, whole) in [(5, true), (4, false), (6, false), (0, false)] {
             let mut source = File::open(&from).unwrap();
-            let copied = copy_with_holes(&mut source, &mut File::create(&to).unwrap(), bytes, &cancel);
+            let copied =
+                copy_with_holes(&mut source, &mut File::create(&to).unwrap(), bytes, &cancel);
             assert!(copied.as_ref().err().is_none_or(Unsteady::is), "{copied:?}");
             assert_eq!(copied.is_ok(), whole, "{bytes}");
         }

@@ -11,9 +11,11 @@ use crate::kind::{
     Aspect, Build, Conduct, Context, Damage, FieldDef, Kind, KindPaths, Outcome, Pace, Power, Stays,
 };
 use quorate_base::spec::Fields;
-use quorate_machine::atomic_write::{Comparison, open, reason, replace, unlinked};
+use quorate_machine::atomic_write::{hard_link_note, open, replace};
+use quorate_machine::comparison::Comparison;
 use quorate_machine::confine::ConfinedPath;
 use quorate_machine::free_space::DiskFull;
+use quorate_machine::os_error::reason;
 use quorate_machine::path::clean;
 
 const CONDUCT: Conduct = Conduct {
@@ -59,7 +61,7 @@ pub(crate) fn converge(
             let compared = fill(&mut to).and_then(|()| to.to.finish());
             match compared {
                 Ok(true) => return Ok(Outcome::Unchanged),
-                Ok(false) => format!("written{}", unlinked(names > 1)),
+                Ok(false) => format!("written{}", hard_link_note(names > 1)),
                 Err(error) => {
                     return Err(format!("cannot check {}: {}", at.path.display(), reason(&error)));
                 }

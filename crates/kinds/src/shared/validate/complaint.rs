@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use crate::ledger::digest;
 use quorate_base::ident::ResourceId;
 use quorate_base::state_file::{self, Survives};
-use quorate_machine::atomic_write::reason;
+use quorate_machine::os_error::reason;
 
 const FOLDER: &str = "rejected";
 

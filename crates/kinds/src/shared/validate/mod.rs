@@ -1,8 +1,8 @@
 //! The field `validate` of `file`, `line` and `setting`: a command tests each change.
 //!
 //! With `%s`, the command tests the temporary file before the rename. Without `%s`, it tests the
-//! files in place: `set` runs it once for all resources with that command, and `pending` restores
-//! the old files if it fails.
+//! files in place: `set` runs it once for all resources with that command, and restores the old
+//! files if it fails. `pending` cleans up after a validation that was interrupted.
 
 mod complaint;
 mod pending;
@@ -33,7 +33,7 @@ use crate::kind::{
 };
 use quorate_base::disk::TEMPORARY;
 use quorate_base::spec::Fields;
-use quorate_machine::atomic_write::blocking;
+use quorate_machine::blocking::blocking;
 use quorate_machine::confine::ConfinedPath;
 use quorate_machine::directory::OpenDirectory;
 use quorate_machine::process::{self, Limits, Line};

@@ -17,10 +17,10 @@ use crate::shared::paths::entry::DirEntry;
 use quorate_base::disk::Places;
 use quorate_base::ident::counted;
 use quorate_base::state_file;
-use quorate_machine::atomic_write::reason;
 use quorate_machine::bytes::Bytes;
 use quorate_machine::confine::ConfinedPath;
 use quorate_machine::directory::{OpenDirectory, missing};
+use quorate_machine::os_error::reason;
 use quorate_machine::path_lock;
 use quorate_machine::replaced::{COPY_BYTES_MAX, Replaced};
 

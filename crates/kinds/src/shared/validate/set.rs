@@ -19,7 +19,7 @@ use super::{ValidateCommand, Validated, complaint, inputs, run_apart, set_of};
 use crate::kind::fields::{list, text};
 use crate::kind::{Context, Origin, Outcome, Resource, VALIDATE, Vertex, Watch};
 use quorate_base::ident::{ResourceId, counted, shown};
-use quorate_machine::atomic_write::blocking;
+use quorate_machine::blocking::blocking;
 
 /// The field of `validate[COMMAND]` that lists the members, in their order.
 pub const MEMBERS: &str = "members";

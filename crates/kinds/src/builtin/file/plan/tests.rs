@@ -4,6 +4,8 @@ use Observed::{Directory, File, Missing, Orphan, Special};
 use State::{Absent, Exists, Undefined};
 
 use super::*;
+use crate::builtin::file::describe::describe;
+use crate::builtin::file::wanted::{Body, DeclaredContent};
 use quorate_base::spec::Value;
 use quorate_machine::permissions::{Attributes, Ids, WantedPermissions, kept};
 
@@ -22,7 +24,7 @@ fn plan(observed: &Observed, wanted: &Wanted, ids: Ids) -> Result<Vec<Action>, P
 
 fn wanted(directory: bool, state: State, content: Option<&str>, mode: Option<u32>) -> Wanted {
     let fields = content.map(|text| ("content", Value::Str(text.to_owned())));
-    let declared = Declared::of(&fields.into_iter().collect());
+    let declared = DeclaredContent::from_fields(&fields.into_iter().collect());
     let body = declared.map_or(Body::Any, Body::Content);
     let (owner, group) = (None, None);
     let (recurse, force, parents) = (false, false, false);
@@ -43,8 +45,10 @@ fn wanted(directory: bool, state: State, content: Option<&str>, mode: Option<u32
 
 #[test]
 fn missing_file_is_made_only_on_request() {
-    let new =
-        Action::Write { rights: WantedPermissions { ids: NO_IDS, mode: Some(0o600) }, new: true };
+    let new = Action::Write {
+        permissions: WantedPermissions { ids: NO_IDS, mode: Some(0o600) },
+        new: true,
+    };
     let cases = [
         (
             wanted(false, Exists, None, None),
@@ -113,7 +117,7 @@ fn new_content_keeps_undeclared_owner_and_mode() {
     assert_eq!(
         plan(&OTHER, &keep, Ids { uid: None, gid: Some(7) }),
         Ok(vec![Action::Write {
-            rights: WantedPermissions { ids, mode: Some(0o100_644) },
+            permissions: WantedPermissions { ids, mode: Some(0o100_644) },
             new: false
         }])
     );
@@ -122,7 +126,8 @@ fn new_content_keeps_undeclared_owner_and_mode() {
 #[test]
 fn file_with_content_replaces_a_link() {
     let file = wanted(false, Exists, Some("x"), None);
-    let write = Action::Write { rights: WantedPermissions { ids: NO_IDS, mode: None }, new: false };
+    let write =
+        Action::Write { permissions: WantedPermissions { ids: NO_IDS, mode: None }, new: false };
     assert_eq!(plan(&LINK, &file, NO_IDS), Ok(vec![write]));
 }
 
@@ -171,7 +176,7 @@ fn force_replaces_another_type_only_if_something_is_made() {
     let all = Wanted { recurse: true, ..file.clone() };
     let bare = forced(wanted(false, Exists, None, None));
     let directory = forced(wanted(true, Exists, None, None));
-    let write = Action::Write { rights, new: true };
+    let write = Action::Write { permissions: rights, new: true };
     let cases = [
         (FULL, &all, vec![Action::RemoveTree, write]),
         (EMPTY, &bare, vec![Action::RemoveDirectory, Action::MakeFile(rights)]),
@@ -225,10 +230,12 @@ fn missing_parents_are_created_only_for_new_entries() {
 
 #[test]
 fn old_entry_is_removed_only_when_its_replacement_is_ready() {
-    let write = Action::Write { rights: WantedPermissions::default(), new: true };
+    let write = Action::Write { permissions: WantedPermissions::default(), new: true };
     let steps = [Action::RemoveTree, write];
     let turns = |actions: &[Action]| {
-        in_turn(actions).map(|(room, action)| (room.copied(), *action)).collect::<Vec<_>>()
+        pair_with_removals(actions)
+            .map(|(room, action)| (room.copied(), *action))
+            .collect::<Vec<_>>()
     };
     assert_eq!(turns(&steps), [(Some(Action::RemoveTree), write)]);
     assert_eq!(turns(&[Action::RemoveTree]), [(None, Action::RemoveTree)]);

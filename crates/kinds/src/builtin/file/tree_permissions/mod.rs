@@ -24,9 +24,9 @@ use crate::shared::paths::mode::Mode;
 use crate::shared::paths::root::{ENTRIES_MAX, Root};
 use quorate_base::disk::CHANGES;
 use quorate_base::ident::{counted, shown};
-use quorate_machine::atomic_write::reason;
 use quorate_machine::cancellation::fail_if_cancelled;
 use quorate_machine::directory::missing;
+use quorate_machine::os_error::reason;
 use quorate_machine::permissions::{Ids, MODE_MASK, WantedPermissions, differences};
 
 /// The modes for the entries of a tree. `None` leaves a mode as it is.

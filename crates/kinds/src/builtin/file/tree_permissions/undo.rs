@@ -21,9 +21,9 @@ use crate::shared::paths::private_content::outlasts_undos;
 use crate::shared::paths::root::Root;
 use quorate_base::disk::CHANGES;
 use quorate_base::spec::Fields;
-use quorate_machine::atomic_write::write_state;
 use quorate_machine::directory::OpenDirectory;
 use quorate_machine::permissions::{SET_ID_BITS, WantedPermissions};
+use quorate_machine::resource_state::write_state;
 
 const VERSION: u32 = 1;
 
@@ -111,7 +111,7 @@ pub(super) fn record(path: &Path, members: &[Member], job: &FileJob<'_>) -> Resu
     let Some((recorder, object)) = job.recorder.zip(path.to_str()) else { return Ok(()) };
     for attribute in Attribute::declared(&recorder.fields) {
         let mut notes = recorder.notes(object);
-        notes.first("file", &attribute.part(), ());
+        notes.record_original("file", &attribute.part(), ());
         notes.save()?;
         let Some(entry) = notes.get(&attribute.part()) else { continue };
         let file = Ledger::original(job.state_dir, entry.n);

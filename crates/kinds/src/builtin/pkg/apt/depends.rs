@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 use super::{Apt, NAMES_ONLY};
 use crate::builtin::pkg::command::query;
 use crate::builtin::pkg::database::Database;
-use crate::builtin::pkg::versions::fits;
 use crate::builtin::pkg::goal::is_package_name;
 use crate::builtin::pkg::manager::Manager;
 use crate::builtin::pkg::versions::Versions;
+use crate::builtin::pkg::versions::fits;
 
 /// The search ends after this many parts. Each costs several processes.
 const PARTS_MAX: usize = 64;

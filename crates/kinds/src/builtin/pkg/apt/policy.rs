@@ -4,7 +4,8 @@
 use std::io::Write;
 use std::path::Path;
 
-use quorate_machine::atomic_write::{reason, replace};
+use quorate_machine::atomic_write::replace;
+use quorate_machine::os_error::reason;
 use quorate_machine::systemd;
 
 const PATH: &str = "/usr/sbin/policy-rc.d";

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::builtin::pkg::database::{Cache, Database, Package, Status, entries, stamp};
-use quorate_machine::atomic_write::reason;
+use quorate_machine::os_error::reason;
 
 pub(super) const STATUS: &str = "/var/lib/dpkg/status";
 pub(super) const EXTENDED_STATES: &str = "/var/lib/apt/extended_states";

@@ -16,7 +16,7 @@ use super::format::Format;
 use crate::builtin::pkg::apt::sources::Sources;
 use crate::builtin::pkg::command::scratch_directory;
 use crate::builtin::pkg::dnf;
-use quorate_machine::atomic_write::reason;
+use quorate_machine::os_error::reason;
 
 #[derive(Debug, Error)]
 pub(crate) enum TrialError {
