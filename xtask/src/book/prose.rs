@@ -171,11 +171,9 @@ mod tests {
 
     fn chapter(text: &str) -> Result<Chapter, Vec<Problem>> {
         let text = format!("<!-- quorate: nodes = 3 -->\n{text}");
-        chapters::document::marks::read(
-            "c.md",
-            &text,
-            &|_| Err(std::io::ErrorKind::NotFound.into()),
-        )
+        chapters::document::directives::read("c.md", &text, &|_| {
+            Err(std::io::ErrorKind::NotFound.into())
+        })
     }
 
     const COMPLETIONS: &str = r#"

@@ -94,7 +94,7 @@ fn accept_page(
     let files = inputs::files(project, chapter);
     let Trial { observed, warnings, .. } = observe(project, &page, options, manner, new)?;
     let is_strict = project.overrides.is_strict(chapter);
-    // The new output may have settled a finding.
+    // The new output may have settled a masked failure.
     let needs_check = is_strict && !warnings.is_empty();
     for (block, why) in accept::left_out(chapter, &observed) {
         eprintln!("{}", printable(&format!("not written  {}  {why}", block.at)));

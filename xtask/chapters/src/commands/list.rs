@@ -43,7 +43,7 @@ pub fn run(mut project: Project, json: bool) -> anyhow::Result<ExitCode> {
                 Action::Console(_) => "console",
                 Action::File(_) => "file",
                 Action::Event { .. } => "event",
-                Action::Topology { .. } | Action::Timeline { .. } | Action::Picture(_) => "picture",
+                Action::Topology { .. } | Action::Timeline { .. } | Action::Figure(_) => "picture",
                 Action::Recording(_) | Action::Replay { .. } => "recording",
                 Action::Made { .. } => "made",
                 Action::Provenance => "provenance",

@@ -19,7 +19,7 @@ pub(super) fn new_nodes(cluster: &crate::run::Real) {
     }
 }
 
-/// Prints the findings that fail nothing.
+/// Prints the masked failures that fail nothing.
 pub(super) fn warnings(project: &Project, warnings: &[Drift]) {
     for warning in warnings {
         annotate(project, "warning", &warning.at, &warning.warning());

@@ -171,14 +171,14 @@ fn no_node(node: &str, chapters: &[&Chapter]) -> anyhow::Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::document::marks;
+    use crate::document::directives;
 
     #[test]
     fn line_of_an_output_names_the_block_that_prints_it() {
         let text = "<!-- quorate: -->\n```sh\na\n```\n<!-- quorate: output -->\n```\n1\n```\n\
                     Text\n```sh\nb\n```\n<!-- quorate: expect [\"2\"] -->\n";
         let page =
-            marks::read("p.md", text, &|_| Err(std::io::ErrorKind::NotFound.into())).unwrap();
+            directives::read("p.md", text, &|_| Err(std::io::ErrorKind::NotFound.into())).unwrap();
         for (line, block) in [(3, Some(0)), (7, Some(0)), (9, Some(1)), (13, Some(1)), (14, None)] {
             assert_eq!(block_at(&page, "p.md", line), block, "line {line}");
         }

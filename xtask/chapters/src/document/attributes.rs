@@ -1,4 +1,4 @@
-//! Reads the words of a mark: `node=h1 id=first exit=1`.
+//! Reads the words of a directive: `node=h1 id=first exit=1`.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -7,13 +7,13 @@ use regex::Regex;
 
 use super::{At, Problem, retired};
 
-/// A mark has at most one of these, and writes only its value, in quotes.
+/// A directive has at most one of these, and writes only its value, in quotes.
 pub(super) const STRING_KEYS: [&str; 2] = ["reason", "caption"];
 
 /// The value of each word, without quotes. Some words, such as `hide`, have none.
 pub(super) type Values = BTreeMap<String, Option<String>>;
 
-/// Joins the values of `capture`, the only word that a mark can have several times.
+/// Joins the values of `capture`, the only word that a directive can have several times.
 pub(super) const REPEATED: char = '\0';
 
 /// Divides a word like `node=h1` or `hide` into its name and its value.
@@ -22,7 +22,7 @@ pub(crate) fn pair(word: &str) -> (&str, Option<&str>) {
 }
 
 /// Reports control characters, open quotes, and words that appear twice or are not in `known`. A
-/// string in quotes is the `reason` or the `caption` of its mark.
+/// string in quotes is the `reason` or the `caption` of its directive.
 pub(super) fn parse(text: &str, known: &[&str], at: &At) -> Result<Values, Vec<Problem>> {
     let one = |message: &str| vec![Problem::new(at.clone(), message)];
     if text.contains(|c: char| c.is_control() && !matches!(c, '\t' | '\n')) {

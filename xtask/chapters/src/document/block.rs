@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use super::marks::sessions;
+use super::directives::sessions;
 use super::syntax::{self, Command};
-use super::{At, Clip, Header, Made, Match, Pattern, Picture, Rules, Source, node_values};
+use super::{At, Clip, Figure, Header, Made, Match, Pattern, Rules, Source, node_values};
 
 /// A chapter, ready to run.
 #[derive(Clone, Debug)]
@@ -74,7 +74,7 @@ pub(crate) struct Skipped {
 /// A sign that a block does not work for a reader, although its exit codes and its output are
 /// right. It is a warning, or a failure in a strict check.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Finding {
+pub(crate) struct MaskedFailure {
     /// The index of its line.
     pub(crate) line: usize,
     pub(crate) text: String,
@@ -84,20 +84,20 @@ pub(crate) struct Finding {
     pub(crate) output: Vec<String>,
 }
 
-impl Finding {
-    pub(crate) fn new(line: usize, text: String, next: &'static str) -> Finding {
-        Finding { line, text, next, output: Vec::new() }
+impl MaskedFailure {
+    pub(crate) fn new(line: usize, text: String, next: &'static str) -> MaskedFailure {
+        MaskedFailure { line, text, next, output: Vec::new() }
     }
 }
 
-/// A piece of code or a mark that the checker acts on.
+/// A piece of code or a directive that the checker acts on.
 #[derive(Clone, Debug)]
 pub struct Block {
     /// The location of the opening fence.
     pub at: At,
     /// The line indices of the opening and the closing fence.
     pub span: (usize, usize),
-    /// Its first and last line, with its mark, its expected output and its lines for plain
+    /// Its first and last line, with its directive, its expected output and its lines for plain
     /// Markdown.
     pub(crate) extent: (usize, usize),
     /// The index of the line at which readers see its code start. `None` if they see none.
@@ -118,7 +118,7 @@ pub struct Block {
     pub hide: bool,
     /// The nodes or the machine that the block runs on.
     pub place: Place,
-    /// Whether its mark names no node.
+    /// Whether its directive names no node.
     pub(crate) has_default_place: bool,
     /// The block's action.
     pub action: Action,
@@ -199,15 +199,15 @@ pub enum Action {
         is_reset: bool,
     },
     /// Draws the state of the nodes, with roles and arrows that the author names.
-    Picture(Picture),
+    Figure(Figure),
     /// Draws the cluster from its live status.
     Topology {
-        /// Text under the picture.
+        /// Text under the figure.
         caption: String,
     },
     /// Draws a timeline that shows when each resource on each node reached its current state.
     Timeline {
-        /// Text under the picture.
+        /// Text under the figure.
         caption: String,
     },
     /// Plays what has happened in the cluster during some of the blocks before this one.
@@ -216,14 +216,14 @@ pub enum Action {
     Replay {
         /// The ID of that block.
         of: String,
-        /// Text under the picture.
+        /// Text under the figure.
         caption: String,
     },
-    /// Shows something that the agent generates: a table, or a picture of a graph.
+    /// Shows something that the agent generates: a table, or a figure of a graph.
     Made {
-        /// Which table or picture the block shows.
+        /// Which table or figure the block shows.
         made: Made,
-        /// Text under the table or picture.
+        /// Text under the table or figure.
         caption: String,
     },
     /// Shows when the book was last verified, and with which program versions. Runs nothing.
@@ -258,7 +258,7 @@ pub struct Console {
     pub(crate) answers: Vec<String>,
     /// The lines that name a node, such as `web:`, if the block has several nodes.
     pub(crate) labels: Vec<String>,
-    /// Whether the author wants no findings for this block.
+    /// Whether the author wants no masked failures for this block.
     pub(crate) is_lenient: bool,
     pub(crate) page: Box<InPage>,
 }
@@ -271,22 +271,23 @@ pub(crate) struct InPage {
     /// Whether only a prompt names the user. Root then stands in on a node without that user.
     pub(crate) is_user_optional: bool,
     /// What the text shows, before anything runs.
-    pub(crate) findings: Vec<Finding>,
+    pub(crate) masked_failures: Vec<MaskedFailure>,
     /// Matches the prompt of a dialogue, at the start of a line.
     pub(crate) prompt: Option<regex::Regex>,
     /// The retired words `vary`.
     pub(crate) vary: Vec<regex::Regex>,
-    /// Whether the mark has the retired word `split`.
+    /// Whether the directive has the retired word `split`.
     pub(crate) is_split: bool,
-    /// Whether the mark says `match=exact`, so that even an empty output is compared.
+    /// Whether the directive says `match=exact`, so that even an empty output is compared.
     pub(crate) is_exact: bool,
     /// Whether prompts set the commands apart, so that output can stand between them.
     pub(crate) has_prompts: bool,
     /// Whether the code has only commands after `$ ` and their output, as a record has.
     pub(crate) is_plain_transcript: bool,
-    /// The lines of a comment `expect` that stand for shown lines; see [`super::marks::patterns`].
+    /// The lines of a comment `expect` that stand for shown lines; see
+    /// [`super::directives::patterns`].
     pub(crate) patterns: Vec<String>,
-    /// The block with the mark `output`.
+    /// The block with the directive `output`.
     pub(crate) output: Option<Frame>,
     /// The first and the last line of that block.
     pub(crate) output_span: Option<(usize, usize)>,

@@ -1,4 +1,4 @@
-//! The blocks that ask for a picture, a table or a recording.
+//! The blocks that ask for a figure, a table or a recording.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -8,10 +8,10 @@ use lab::NodeState;
 use lab::engine::State;
 use lab::project::AGENT;
 
-/// A picture as its block describes it.
+/// A figure as its block describes it.
 #[derive(Clone, Debug, Default)]
-pub struct Picture {
-    /// The text under the picture.
+pub struct Figure {
+    /// The text under the figure.
     pub(crate) caption: String,
     /// The roles that the block names, by node.
     roles: BTreeMap<String, String>,
@@ -20,19 +20,18 @@ pub struct Picture {
     pub(crate) command: Option<String>,
 }
 
-impl Picture {
+impl Figure {
     /// Reads the lines of a block. Also returns their mistakes, each with the index of its line.
     pub(crate) fn parse(
         body: &[String],
         caption: String,
         nodes: &[String],
-    ) -> (Picture, Vec<(usize, String)>) {
-        let mut picture = Picture { caption, ..Picture::default() };
-        let read = |(index, line): (usize, &String)| {
-            Some((index, picture.read(line.trim(), nodes).err()?))
-        };
+    ) -> (Figure, Vec<(usize, String)>) {
+        let mut figure = Figure { caption, ..Figure::default() };
+        let read =
+            |(index, line): (usize, &String)| Some((index, figure.read(line.trim(), nodes).err()?));
         let mistakes = body.iter().enumerate().filter_map(read).collect();
-        (picture, mistakes)
+        (figure, mistakes)
     }
 
     fn read(&mut self, line: &str, nodes: &[String]) -> Result<(), String> {
@@ -68,13 +67,13 @@ impl Picture {
     }
 
     /// The role that its lines give to a node.
-    pub(crate) fn role_of(&self, node: &PictureNode) -> Option<&String> {
+    pub(crate) fn role_of(&self, node: &FigureNode) -> Option<&String> {
         self.roles.get(node.word.as_ref()?)
     }
 
-    /// Describes the picture as lines for the record. They do not depend on which node a captured
+    /// Describes the figure as lines for the record. They do not depend on which node a captured
     /// value names.
-    pub(crate) fn describe(&self, nodes: &[PictureNode]) -> Vec<String> {
+    pub(crate) fn describe(&self, nodes: &[FigureNode]) -> Vec<String> {
         let mut lines = Vec::new();
         let mut unsorted = Vec::new();
         for node in nodes {
@@ -84,7 +83,7 @@ impl Picture {
                 _ => "off",
             };
             let role = self.role_of(node).unwrap_or(&node.answer).trim();
-            let name = node_values::in_picture(node.word.as_deref().unwrap_or("other"));
+            let name = node_values::in_figure(node.word.as_deref().unwrap_or("other"));
             let line = format!("node {name} {state} {role}").trim_end().to_owned();
             if node.word.as_ref() == Some(&node.state.name) {
                 lines.push(line);
@@ -105,29 +104,29 @@ impl Picture {
             let ends = state_of(from).zip(state_of(to));
             let works = ends.is_some_and(|(one, other)| reaches(one, other) && reaches(other, one));
             let kind = if works { "arrow" } else { "cut" };
-            let [from, to] = [from, to].map(|word| node_values::in_picture(word));
+            let [from, to] = [from, to].map(|word| node_values::in_figure(word));
             lines.push(format!("{kind} {from} {to}"));
         }
         lines
     }
 }
 
-/// A node at the time of a picture.
-pub(crate) struct PictureNode {
+/// A node at the time of a figure.
+pub(crate) struct FigureNode {
     pub(crate) state: NodeState,
     /// Its name, or the captured value that names it. `None` if it is another node in each run.
     pub(crate) word: Option<String>,
-    /// The first line that the picture's command has printed on it.
+    /// The first line that the figure's command has printed on it.
     pub(crate) answer: String,
 }
 
-/// A table or picture that the book builds from the output of a `quorate` command.
+/// A table or figure that the book builds from the output of a `quorate` command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Made {
     /// A table of the fields of one definition in the JSON Schema. The string is the definition's
     /// name. The special name `resource` selects the fields that all resource kinds share.
     Fields(String),
-    /// A picture of a graph. The string is the path of a graph file in the node, or `running` for
+    /// A figure of a graph. The string is the path of a graph file in the node, or `running` for
     /// the agent's current graph.
     Graph(String),
     /// A table of all commands. The built page also has the help of each one.
@@ -146,7 +145,7 @@ impl Made {
     }
 }
 
-/// The words of the mark `recording`.
+/// The words of the directive `recording`.
 #[derive(Clone, Debug)]
 pub struct Clip {
     /// The ID of its first block. By default, that is the first block of the chapter.

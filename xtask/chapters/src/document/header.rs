@@ -182,7 +182,7 @@ pub struct Header {
     pub needs: Vec<Need>,
     /// Time limit for each command whose block sets none.
     pub(crate) timeout: Duration,
-    /// Whether a finding fails the check. Otherwise it is a warning.
+    /// Whether a masked failure fails the check. Otherwise it is a warning.
     pub(crate) is_strict: bool,
     /// What the placeholders in the text stand for.
     pub(crate) values: Values,

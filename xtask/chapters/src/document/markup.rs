@@ -299,11 +299,12 @@ impl Part {
         let text = text.trim_start_matches(|c: char| !c.is_alphabetic());
         let (name, rest) = text.split_at(text.find([' ', '\t', '\n', ':']).unwrap_or(text.len()));
         let (name, rest) = (name.trim_end_matches("-book"), rest.trim());
-        let is_mark = |word| super::marks::MARKS.iter().any(|(mark, _)| *mark == word);
+        let is_directive =
+            |word| super::directives::DIRECTIVES.iter().any(|(mark, _)| *mark == word);
         strsim::damerau_levenshtein(name, "quorate") <= 1
             && (rest.starts_with(':')
                 || rest.contains('=')
-                || rest.split_whitespace().next().is_none_or(is_mark))
+                || rest.split_whitespace().next().is_none_or(is_directive))
     }
 
     /// The words of the fence's line.
@@ -351,7 +352,7 @@ impl Part {
         }
     }
 
-    /// Whether the fence names any shell. Only those of [`Part::is_shell`] run without a mark.
+    /// Whether the fence names any shell. Only those of [`Part::is_shell`] run without a directive.
     pub(crate) fn names_shell(&self) -> bool {
         let language = self.stated_language();
         self.is_shell() || SHELLS.iter().chain(&OTHER_SHELLS).any(|shell| *shell == language)
@@ -364,8 +365,9 @@ impl Part {
             || ["mdx-code-block", "mermaid"].contains(&self.language().as_str())
     }
 
-    /// Whether the block has commands, but its fence names no shell, so that a mark must decide.
-    pub(crate) fn needs_mark(&self) -> bool {
+    /// Whether the block has commands, but its fence names no shell, so that a directive must
+    /// decide.
+    pub(crate) fn needs_directive(&self) -> bool {
         let is_known = self.is_shell() || self.declared.is_some() || self.directive().is_some();
         !is_known && self.is_transcript()
     }
@@ -521,8 +523,8 @@ pub(crate) fn shows_output(line: &str) -> bool {
     line.contains("# =>") || line.contains("#=>")
 }
 
-/// Reports a mark in a comment that this program does not read, such as `% quorate: skip`.
-pub(crate) fn foreign_mark(source: &Source, line: usize) -> Option<Problem> {
+/// Reports a directive in a comment that this program does not read, such as `% quorate: skip`.
+pub(crate) fn foreign_directive(source: &Source, line: usize) -> Option<Problem> {
     static FOREIGN: LazyLock<Regex> = LazyLock::new(|| {
         let signs = r#"[%{</;][^\w`]*|\.\. +|\[[^\]]*\]: *(?:#|<>) *["'(] *"#;
         Regex::new(&format!(r"(?i)^(?:{signs})quorate(?:-book)? *:")).expect("a constant")

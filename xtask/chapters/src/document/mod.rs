@@ -5,11 +5,11 @@ pub mod block;
 pub(crate) mod braces;
 pub(crate) mod colour;
 pub(crate) mod databases;
+pub mod directives;
 pub(crate) mod doubts;
 pub(crate) mod edit;
 mod figures;
 pub mod header;
-pub mod marks;
 pub(crate) mod markup;
 pub(crate) mod node_values;
 pub(crate) mod pattern;
@@ -30,11 +30,11 @@ use std::time::Duration;
 use sha2::{Digest, Sha256};
 
 pub use self::block::{Action, Block, Chapter, Console, Mode, Place, Step};
-pub(crate) use self::block::{Capture, Finding, Frame, Layout, Role, Shown};
+pub(crate) use self::block::{Capture, Frame, Layout, MaskedFailure, Role, Shown};
 use self::block::{InPage, Saving, Stderr};
 pub(crate) use self::edit::Edit;
-pub(crate) use self::figures::PictureNode;
-pub use self::figures::{Clip, Made, Picture};
+pub(crate) use self::figures::FigureNode;
+pub use self::figures::{Clip, Figure, Made};
 pub(crate) use self::header::{Header, Making, Need};
 pub(crate) use self::pattern::{Match, Op, Pattern};
 pub(crate) use self::problem::{At, Problem, printable};
@@ -62,7 +62,7 @@ pub(crate) fn duplicate_ids(chapters: &[Chapter]) -> Vec<Problem> {
     problems
 }
 
-/// Turns the words of a mark into a block, and collects every mistake in them.
+/// Turns the words of a directive into a block, and collects every mistake in them.
 struct Reader<'a> {
     source: &'a Source,
     header: &'a Header,
@@ -92,7 +92,7 @@ impl Reader<'_> {
         } else if self.has("event") {
             self.event()
         } else if self.flag("picture") {
-            self.picture(caption)
+            self.figure(caption)
         } else if self.flag("topology") {
             Action::Topology { caption }
         } else if self.flag("timeline") {
@@ -274,12 +274,12 @@ impl Reader<'_> {
         }
     }
 
-    fn picture(&mut self, caption: String) -> Action {
-        let (picture, mistakes) = Picture::parse(&self.frame.body, caption, &self.header.names);
+    fn figure(&mut self, caption: String) -> Action {
+        let (figure, mistakes) = Figure::parse(&self.frame.body, caption, &self.header.names);
         for (line, why) in mistakes {
             self.problems.push(Problem::new(self.source.at(self.open + 1 + line), why));
         }
-        Action::Picture(picture)
+        Action::Figure(figure)
     }
 
     fn recording(&mut self, caption: String) -> Action {
@@ -344,7 +344,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Reads the marks `commands`, `schema` and `graph`, whose content the agent generates.
+    /// Reads the directives `commands`, `schema` and `graph`, whose content the agent generates.
     fn made(&mut self) -> Option<Made> {
         if self.flag("commands") {
             return Some(Made::Commands);

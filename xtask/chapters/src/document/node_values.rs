@@ -27,7 +27,7 @@ pub(crate) fn in_sentence(word: &str) -> String {
     }
 }
 
-/// A node in a picture: `new-leader` for `${NEW_LEADER}`.
-pub(crate) fn in_picture(word: &str) -> String {
+/// A node in a figure: `new-leader` for `${NEW_LEADER}`.
+pub(crate) fn in_figure(word: &str) -> String {
     name_in(word).unwrap_or(word).to_lowercase().replace('_', "-")
 }

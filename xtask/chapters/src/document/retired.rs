@@ -7,7 +7,7 @@ use regex::{NoExpand, Regex};
 use toml::de::{DeTable, DeValue};
 
 use super::attributes::{self, STRING_KEYS, Values};
-use super::marks::{self, places};
+use super::directives::{self, places};
 use super::markup::Part;
 use super::{Block, Chapter, Edit, Place, Source, header};
 
@@ -21,7 +21,7 @@ enum Successor {
     Nothing,
 }
 
-/// Each option, an option of the marks that have had it, and its successor.
+/// Each option, an option of the directives that have had it, and its successor.
 const OPTIONS: [(&str, &str, Successor); 6] = [
     ("wait", "eventually", Successor::Option("eventually")),
     ("every", "eventually", Successor::Nothing),
@@ -34,12 +34,12 @@ const OPTIONS: [(&str, &str, Successor); 6] = [
 /// What the digest of a block has in place of a value that `vary` matches.
 const VARYING: &str = "[VARY]";
 
-/// Whether a mark with the options `known` has had the option `key`.
+/// Whether a directive with the options `known` has had the option `key`.
 pub(super) fn is_option_for(key: &str, known: &[&str]) -> bool {
     OPTIONS.iter().any(|(old, beside, _)| *old == key && known.contains(beside))
 }
 
-/// The options of a mark, in today's words.
+/// The options of a directive, in today's words.
 pub(super) fn current_options(written: &Values) -> Values {
     let mut options = written.clone();
     for (old, _, successor) in OPTIONS {
@@ -127,11 +127,11 @@ fn with_separator(text: &str, key: Range<usize>) -> Range<usize> {
     }
 }
 
-/// Rewrites the words of a mark, which follow its name.
-fn rewrite_words(mark: &str, text: &str) -> String {
+/// Rewrites the words of a directive, which follow its name.
+fn rewrite_words(directive: &str, text: &str) -> String {
     let words = Vec::from_iter(attributes::as_written(text));
     let has = |key: &str| words.iter().any(|word| attributes::pair(word.as_str()).0 == key);
-    let is_isolate = mark == "event" && has("isolate");
+    let is_isolate = directive == "event" && has("isolate");
 
     let mut new_text = text.to_owned();
     for word in words.iter().rev() {
@@ -139,14 +139,14 @@ fn rewrite_words(mark: &str, text: &str) -> String {
         let value = value.unwrap_or_default();
         let successor = OPTIONS.iter().find(|(old, ..)| *old == key).map(|(.., new)| *new);
         let new = match successor {
-            _ if mark == "event" => match key {
+            _ if directive == "event" => match key {
                 "isolate" => "partition".to_owned(),
                 "unpause" => "start".to_owned(),
                 _ if is_isolate => word.as_str().replace(',', " "),
                 _ => continue,
             },
             // The name of a background command may be any word.
-            _ if mark == "stop" => continue,
+            _ if directive == "stop" => continue,
             Some(Successor::Option(new)) => format!("{new}={value}"),
             Some(Successor::Flag(new)) if !has(new) => new.to_owned(),
             Some(_) => String::new(),
@@ -170,19 +170,19 @@ fn rewrite_words(mark: &str, text: &str) -> String {
 /// The edits that give the comments of a page today's words.
 pub(crate) fn comment_edits(source: &Source, has_lenient_defaults: bool) -> Vec<Edit> {
     let mut edits = Vec::new();
-    for (comment, text) in marks::own_comments(source) {
+    for (comment, text) in directives::own_comments(source) {
         let written = source.lines[comment.span.0..=comment.span.1].join("\n");
         let Some(start) = written.find("quorate:").map(|at| at + "quorate:".len()) else {
             continue;
         };
-        let Some(end) = written.rfind(marks::comments::signs(&source.at(0).file)[1]) else {
+        let Some(end) = written.rfind(directives::comments::signs(&source.at(0).file)[1]) else {
             continue;
         };
 
         let mut new = written.clone();
-        if marks::is_mark(&text) {
-            let (name, _) = marks::name_and_words(text.trim_start());
-            // The further lines of the other marks are no words.
+        if directives::is_directive(&text) {
+            let (name, _) = directives::name_and_words(text.trim_start());
+            // The further lines of the other directives are no words.
             let is_all_words = ["run", "output", "file", "skip"].contains(&name);
             let end = written.find('\n').filter(|_| !is_all_words).unwrap_or(end).max(start);
             new.replace_range(start..end, &rewrite_words(name, &written[start..end]));
@@ -214,7 +214,7 @@ pub(crate) fn block_edits(chapter: &Chapter) -> Vec<Edit> {
             edits.extend(place_comment(chapter, block));
         }
         if !console.page.vary.is_empty() {
-            edits.extend(marks::patterns::edits_for_own_patterns(chapter, block));
+            edits.extend(directives::patterns::edits_for_own_patterns(chapter, block));
         }
     }
     edits

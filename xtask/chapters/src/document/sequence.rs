@@ -73,7 +73,7 @@ impl Sequence<'_> {
         let at = &block.at.clone();
         let is_listing = matches!(&block.action, Action::File(shown) if shown.to.is_none());
         if self.header.making == Making::Nothing && !block.action.is_idle() && !is_listing {
-            self.wrong(at, super::marks::NO_HEADER);
+            self.wrong(at, super::directives::NO_HEADER);
         }
         if self.header.making == Making::Page
             && matches!(block.place, Place::Nodes(_) | Place::All)
@@ -109,7 +109,7 @@ impl Sequence<'_> {
         }
         match &mut block.action {
             Action::Event { event, .. } => self.event(at, event),
-            Action::Picture(picture) => self.check_nodes(at, &picture.named_nodes(), false),
+            Action::Figure(figure) => self.check_nodes(at, &figure.named_nodes(), false),
             Action::Console(console) => {
                 self.background(at, &console.mode, &mut block.place);
                 self.capture(console);

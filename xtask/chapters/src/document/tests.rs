@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::marks::{self, MARKS};
+use super::directives::{self, DIRECTIVES};
 use super::{Action, Chapter, Made, Mode, Place, Problem, header};
 use crate::document::{self};
 use lab::paths;
@@ -20,14 +20,14 @@ pub(crate) fn on_machines(text: &str) -> Result<Chapter, Vec<String>> {
 /// Reads a recorded chapter. A line that starts with `@` is a comment for the checker.
 pub(crate) fn page(text: &str) -> Result<Chapter, Vec<String>> {
     let line = |line: &str| match line.strip_prefix('@') {
-        Some(mark) => format!("<!-- quorate: {mark} -->\n"),
+        Some(directive) => format!("<!-- quorate: {directive} -->\n"),
         None => format!("{line}\n"),
     };
     let read = |path: &str| match path {
         "redactions.toml" => Ok(RULES.to_owned()),
         _ => Err(std::io::ErrorKind::NotFound.into()),
     };
-    match marks::read("c.md", &text.lines().map(line).collect::<String>(), &read) {
+    match directives::read("c.md", &text.lines().map(line).collect::<String>(), &read) {
         Ok(chapter) => Ok(Chapter { name: "c".to_owned(), is_recorded: true, ..chapter }),
         Err(problems) => Err(problems.iter().map(Problem::to_string).collect()),
     }
@@ -165,7 +165,9 @@ fn an_id_is_unique_in_the_book() {
 fn reference_page_has_every_word_of_the_language() {
     let page = std::fs::read_to_string(paths::root().join("book/authors/src/reference.md"));
     let page = page.expect("the page is there");
-    let words = MARKS.iter().flat_map(|(mark, words)| words.split_whitespace().chain([*mark]));
+    let words = DIRECTIVES
+        .iter()
+        .flat_map(|(directive, words)| words.split_whitespace().chain([*directive]));
     for word in words.chain(header::KEYS) {
         let forms = ['`', '=', ' '].map(|end| format!("`{word}{end}"));
         assert!(forms.iter().any(|form| page.contains(form)), "`{word}` is not explained");

@@ -10,7 +10,7 @@ use regex::Regex;
 
 use crate::document::databases::Database;
 use crate::document::syntax::Command;
-use crate::document::{Block, Console, Finding, Mode, Role, Step};
+use crate::document::{Block, Console, MaskedFailure, Mode, Role, Step};
 use crate::record::Seen;
 
 pub(super) const ADVICE: &str =
@@ -21,7 +21,7 @@ const QUOTING: [&str; 10] =
     ["cat", "tail", "head", "grep", "sed", "awk", "cut", "echo", "printf", "journalctl"];
 
 /// The first error that the text does not show or expect, and that no event explains.
-pub(super) fn finding(block: &Block, seen: &Seen) -> Option<Finding> {
+pub(super) fn masked_failure(block: &Block, seen: &Seen) -> Option<MaskedFailure> {
     let console = block.console()?;
     // A block that waits is meant to outlast the effect of an event.
     let may_be_cut_off = console.follows_event && console.eventually.is_none();
@@ -30,7 +30,7 @@ pub(super) fn finding(block: &Block, seen: &Seen) -> Option<Finding> {
 
     let text = format!("a database has answered with an error: {error}");
     let output = seen.steps[number].lines.clone();
-    Some(Finding { output, ..Finding::new(console.steps[number].line, text, ADVICE) })
+    Some(MaskedFailure { output, ..MaskedFailure::new(console.steps[number].line, text, ADVICE) })
 }
 
 /// The errors that the text neither shows nor expects, each with the position of its step.

@@ -6,7 +6,7 @@ use super::accept::failures;
 use super::{Drift, advice, lookalikes};
 use crate::document::pattern::{Checked, json};
 use crate::document::{
-    Action, Block, Chapter, Console, Finding, Match, Mode, Op, Role, Step, colour,
+    Action, Block, Chapter, Console, MaskedFailure, Match, Mode, Op, Role, Step, colour,
 };
 use crate::record::{Seen, StepRecord};
 use lab::surroundings::Hint;
@@ -82,16 +82,21 @@ pub(crate) fn run(chapter: &Chapter, block: &Block, seen: &Seen) -> Option<Drift
     Some(drift(step.map_or(block.span.0, |step| step.line), trouble, diff))
 }
 
-/// Describes a finding, with the end of its output.
-pub(crate) fn of_finding(chapter: &Chapter, block: &Block, finding: Finding) -> Drift {
+/// Describes a masked failure, with the end of its output.
+pub(crate) fn of_masked_failure(
+    chapter: &Chapter,
+    block: &Block,
+    masked_failure: MaskedFailure,
+) -> Drift {
     const LINES_MAX: usize = 20;
-    let output = finding.output.iter().skip(finding.output.len().saturating_sub(LINES_MAX));
+    let output =
+        masked_failure.output.iter().skip(masked_failure.output.len().saturating_sub(LINES_MAX));
     Drift {
-        at: chapter.source.at(finding.line),
+        at: chapter.source.at(masked_failure.line),
         label: format!("block {}", block.label()),
         diff: output.map(|line| format!("        {line}")).collect(),
-        what: finding.text,
-        next: finding.next.to_owned(),
+        what: masked_failure.text,
+        next: masked_failure.next.to_owned(),
     }
 }
 

@@ -3,7 +3,7 @@
 
 use super::servers::{SIGNALLED, has_request};
 use crate::document::syntax::Command;
-use crate::document::{Block, Finding, Mode, Step};
+use crate::document::{Block, MaskedFailure, Mode, Step};
 use crate::record::{NodeClock, Orphan, RunningProcess, StepPlace};
 
 /// The exit code after SIGPIPE.
@@ -41,10 +41,10 @@ pub(crate) struct DaemonHistory<'a> {
 }
 
 impl DaemonHistory<'_> {
-    /// One finding for each command whose daemon has died, with the position of its block.
-    pub(crate) fn findings(&self) -> Vec<(usize, Finding)> {
+    /// One masked failure for each command whose daemon has died, with the position of its block.
+    pub(crate) fn masked_failures(&self) -> Vec<(usize, MaskedFailure)> {
         let mut reported = Vec::new();
-        let mut findings = Vec::new();
+        let mut masked_failures = Vec::new();
         for orphan in self.orphans {
             let Some(origin) = self.origin(orphan) else { continue };
             if reported.contains(&origin.place) || !self.has_died(orphan, origin) {
@@ -56,9 +56,9 @@ impl DaemonHistory<'_> {
             let text =
                 format!("`{name}` has detached itself, and ended on {node} with exit code {code}");
             let (block, line) = origin.place;
-            findings.push((block, Finding::new(line, text, ADVICE)));
+            masked_failures.push((block, MaskedFailure::new(line, text, ADVICE)));
         }
-        findings
+        masked_failures
     }
 
     /// The commands whose daemons are among these processes of a node.
@@ -114,7 +114,8 @@ impl DaemonHistory<'_> {
             && !self.steps().any(|(place, step)| self.stops(place, step, orphan, origin.place))
     }
 
-    /// False for a job, which has its own finding, and for a child that a program has forgotten.
+    /// False for a job, which has its own masked failure, and for a child that a program has
+    /// forgotten.
     fn is_daemon(&self, orphan: &Orphan, origin: &CommandRun) -> bool {
         let mut on_its_node = self.runs.iter().filter(|run| run.node == orphan.node);
         if on_its_node.clone().any(|run| run.jobs.contains(&orphan.pid)) {
@@ -191,10 +192,12 @@ mod tests {
 
     use super::*;
 
-    /// The lines with a finding. The n-th command ends at the time 1000 n, and at the ID 100 n.
+    /// The lines with a masked failure. The n-th command ends at the time 1000 n, and at the ID 100
+    /// n.
     fn lines(commands: &[&str], notes: &[&str]) -> Vec<usize> {
         let text = format!("<!-- quorate: nodes = 1 -->\n```sh\n{}\n```\n", commands.join("\n"));
-        let page = crate::document::marks::read("p.md", &text, &|_| Ok(String::new())).unwrap();
+        let page =
+            crate::document::directives::read("p.md", &text, &|_| Ok(String::new())).unwrap();
 
         let run = |(number, step): (u32, &Step)| CommandRun {
             node: "h1".to_owned(),
@@ -210,7 +213,11 @@ mod tests {
         let orphans = Vec::from_iter(notes.iter().map(|note| Orphan::parse("h1", note).unwrap()));
 
         let history = DaemonHistory { blocks: &page.blocks, runs: &runs, orphans: &orphans };
-        history.findings().iter().map(|(_, finding)| finding.line - 1).collect()
+        history
+            .masked_failures()
+            .iter()
+            .map(|(_, masked_failure)| masked_failure.line - 1)
+            .collect()
     }
 
     #[test]

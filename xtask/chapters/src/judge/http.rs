@@ -6,7 +6,7 @@ use regex::Regex;
 
 use super::compare;
 use crate::document::syntax::Command;
-use crate::document::{Block, Console, Finding, Role, Step};
+use crate::document::{Block, Console, MaskedFailure, Role, Step};
 use crate::record::{Answer, Sign, StepRecord};
 
 const ADVICE: &str =
@@ -35,7 +35,11 @@ pub(crate) fn errors(step: usize, node: &str, signs: &[Sign]) -> Vec<Error> {
 
 impl Error {
     /// `None` if the block shows or expects the error. `got` has the results of its steps.
-    pub(crate) fn finding(&self, block: &Block, got: &[StepRecord]) -> Option<Finding> {
+    pub(crate) fn masked_failure(
+        &self,
+        block: &Block,
+        got: &[StepRecord],
+    ) -> Option<MaskedFailure> {
         let console = block.console()?;
         let step = &console.steps[self.step];
         let result = got.get(self.step).filter(|result| result.exit == 0)?;
@@ -47,7 +51,10 @@ impl Error {
         let line_with = |text: &str| step.command.lines().position(|line| line.contains(text));
         let line = step.line + line_with(url).or(line_with("curl")).unwrap_or(0);
         let text = format!("`curl` got HTTP status {status} on {} for {method} {url}", self.node);
-        Some(Finding { output: result.lines.clone(), ..Finding::new(line, text, ADVICE) })
+        Some(MaskedFailure {
+            output: result.lines.clone(),
+            ..MaskedFailure::new(line, text, ADVICE)
+        })
     }
 
     fn is_expected(&self, console: &Console, step: &Step) -> bool {
@@ -118,11 +125,17 @@ mod tests {
 
     #[test]
     fn part_of_an_error_page_does_not_show_the_error() {
-        for (command, is_finding) in [("curl -s db", false), ("curl -s db | head -n 1", true)] {
+        for (command, is_masked_failure) in
+            [("curl -s db", false), ("curl -s db | head -n 1", true)]
+        {
             let page = on_machines(&format!("```console\n$ {command}\n<html>\n```")).unwrap();
             let error = &errors(0, "web", &[Sign::parse("http 404 0 GET db ").unwrap()])[0];
             let got = StepRecord { lines: vec!["<html>".to_owned()], ..StepRecord::default() };
-            assert_eq!(error.finding(&page.blocks[0], &[got]).is_some(), is_finding, "{command}");
+            assert_eq!(
+                error.masked_failure(&page.blocks[0], &[got]).is_some(),
+                is_masked_failure,
+                "{command}"
+            );
         }
     }
 }

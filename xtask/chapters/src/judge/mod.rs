@@ -1,17 +1,17 @@
 //! Decides what the observations of a run mean. `check`, `accept`, `write` and the tour differ only
 //! in their [`Policy`].
 //!
-//! A wrong exit code or output always fails its block. A *finding* is another sign that the block
-//! does not work for a reader, and fails it too, unless the header has `lenient = true`.
+//! A wrong exit code or output always fails its block. A *masked failure* is another sign that the
+//! block does not work for a reader, and fails it too, unless the header has `lenient = true`.
 
 pub(crate) mod accept;
 mod advice;
 mod client_errors;
 pub(crate) mod compare;
 pub(crate) mod daemons;
-pub(crate) mod findings;
 pub(crate) mod http;
 mod lookalikes;
+pub(crate) mod masked_failures;
 #[cfg(test)]
 mod mutation_tests;
 pub(crate) mod proof;
@@ -27,7 +27,7 @@ pub(crate) mod units;
 
 use std::collections::BTreeSet;
 
-use crate::document::{At, Block, Chapter, Finding, printable};
+use crate::document::{At, Block, Chapter, MaskedFailure, printable};
 use crate::record::{Observed, Seen};
 
 /// A mismatch between a chapter and the output of its commands. The output comes from this run or
@@ -71,7 +71,7 @@ impl Drift {
         self.text(format!("drift  {}  {}  {}\n", self.at, self.label, self.what))
     }
 
-    /// The report of a finding that fails nothing.
+    /// The report of a masked failure that fails nothing.
     pub(crate) fn warning(&self) -> String {
         self.text(format!("warning: {}: {}\n", self.at, self.what))
     }
@@ -103,7 +103,7 @@ pub(crate) struct Policy {
     pub(crate) stop: Stop,
     /// The positions of the blocks without output and record. Any output is right for them.
     pub(crate) new: BTreeSet<usize>,
-    /// Whether a finding fails its block. Otherwise it is a warning.
+    /// Whether a masked failure fails its block. Otherwise it is a warning.
     pub(crate) is_strict: bool,
     /// Whether the output may be written into the text.
     pub(crate) writes_output: bool,
@@ -137,8 +137,8 @@ impl Policy {
             verdict.drifts.extend(drifts);
             verdict.warnings.extend(warnings);
         }
-        for (index, finding) in &observed.late {
-            self.weigh(chapter, &chapter.blocks[*index], finding.clone(), &mut verdict);
+        for (index, masked_failure) in &observed.late {
+            self.weigh(chapter, &chapter.blocks[*index], masked_failure.clone(), &mut verdict);
         }
         verdict
     }
@@ -150,15 +150,21 @@ impl Policy {
         if !self.new.contains(&index) || compare::has_failed(block, seen) {
             verdict.drifts.extend(compare::run(chapter, block, seen));
         }
-        for finding in findings::all(block, seen) {
-            self.weigh(chapter, block, finding, &mut verdict);
+        for masked_failure in masked_failures::all(block, seen) {
+            self.weigh(chapter, block, masked_failure, &mut verdict);
         }
         verdict
     }
 
-    /// A block fails only once. Its further findings are warnings.
-    fn weigh(&self, chapter: &Chapter, block: &Block, finding: Finding, verdict: &mut Verdict) {
-        let drift = compare::of_finding(chapter, block, finding);
+    /// A block fails only once. Its further masked failures are warnings.
+    fn weigh(
+        &self,
+        chapter: &Chapter,
+        block: &Block,
+        masked_failure: MaskedFailure,
+        verdict: &mut Verdict,
+    ) {
+        let drift = compare::of_masked_failure(chapter, block, masked_failure);
         if self.is_strict && verdict.drifts.iter().all(|other| other.label != drift.label) {
             verdict.drifts.push(drift);
         } else {
@@ -181,7 +187,8 @@ impl Policy {
         let is_new = self.new.contains(&index);
         // `accept` must wait for the result that a strict check will wait for.
         let accepts_strictly = self.stop == Stop::AtFailure && chapter.header.is_strict && !is_new;
-        if (self.is_strict || accepts_strictly) && !findings::of_run(block, seen).is_empty() {
+        if (self.is_strict || accepts_strictly) && !masked_failures::of_run(block, seen).is_empty()
+        {
             return false;
         }
         !compare::has_failed(block, seen) && (is_new || compare::has_shown_output(block, seen))

@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use regex::Regex;
 
 use super::servers::{is_client, steps};
-use crate::document::marks;
+use crate::document::directives;
 use crate::document::syntax::{self, Command};
 use crate::document::{Action, Block, Chapter, Mode, Problem, Role, Step};
 use crate::record::StepPlace;
@@ -103,7 +103,7 @@ pub(crate) fn package_note(chapter: &Chapter) -> Option<Problem> {
     }
 
     // Shared settings and earlier pages may bring packages that this page does not need.
-    let (keys, at) = marks::keys_of(&chapter.source).ok()??;
+    let (keys, at) = directives::keys_of(&chapter.source).ok()??;
     let own = keys.get("packages")?.as_array()?;
     let mut missing = Vec::new();
     for name in &machines.packages {
@@ -153,7 +153,8 @@ mod tests {
     /// The lines with a note, in a page in which `|` is a line break. The header is line 1.
     fn lines(text: &str, daemons: &[StepPlace]) -> Vec<usize> {
         let text = format!("<!-- quorate: nodes = 2 -->\n{}\n", text.replace('|', "\n"));
-        let page = crate::document::marks::read("p.md", &text, &|_| Ok(String::new())).unwrap();
+        let page =
+            crate::document::directives::read("p.md", &text, &|_| Ok(String::new())).unwrap();
         notes(&page, daemons).iter().map(|note| note.at.line).collect()
     }
 
@@ -170,10 +171,10 @@ mod tests {
         ] {
             let text = format!("<!-- quorate: packages = ['nginx', 'jq'] -->|{text}|");
             let read = |path: &str| match path {
-                marks::shared::FILE => Ok("packages = ['git']".to_owned()),
+                directives::shared::FILE => Ok("packages = ['git']".to_owned()),
                 _ => Err(std::io::ErrorKind::NotFound.into()),
             };
-            let page = marks::read("p.md", &text.replace('|', "\n"), &read).unwrap();
+            let page = directives::read("p.md", &text.replace('|', "\n"), &read).unwrap();
             let note = package_note(&page);
             let names = note.as_ref().and_then(|note| note.message.split('`').nth(1));
             assert_eq!(names, expected, "{text}");

@@ -1,19 +1,20 @@
 //! Decides how far a block with `eventually` must go back when its latest command is not the cause.
 
-use super::{compare, findings};
+use super::{compare, masked_failures};
 use crate::document::{Block, Console, Match, Role, Step};
 use crate::record::Seen;
 
-/// The position of the first step that has a finding, or that has printed a wrong part of an output
-/// that several commands share.
+/// The position of the first step that has a masked failure, or that has printed a wrong part of an
+/// output that several commands share.
 pub(crate) fn first_wrong_step(block: &Block, seen: &Seen) -> Option<usize> {
     let console = block.console()?;
     let step_at = |line: usize| {
         console.steps.iter().rposition(|step| step.line <= line && step.role != Role::Output)
     };
-    let findings = findings::of_run(block, seen);
-    let with_finding = findings.iter().filter_map(|finding| step_at(finding.line));
-    with_finding.chain(first_wrong_part(console, seen)).min()
+    let masked_failures = masked_failures::of_run(block, seen);
+    let with_masked_failure =
+        masked_failures.iter().filter_map(|masked_failure| step_at(masked_failure.line));
+    with_masked_failure.chain(first_wrong_part(console, seen)).min()
 }
 
 fn first_wrong_part(console: &Console, seen: &Seen) -> Option<usize> {

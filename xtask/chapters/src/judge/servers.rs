@@ -23,7 +23,7 @@ pub(crate) const REQUESTS: [&str; 12] = [
     "signal",
 ];
 
-/// These programs end by themselves, so their success is no finding.
+/// These programs end by themselves, so their success is no masked failure.
 const CLIENTS: [&str; 10] =
     ["sleep", "timeout", "nc", "ncat", "netcat", "socat", "curl", "wget", "ping", "tcpdump"];
 

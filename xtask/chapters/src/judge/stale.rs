@@ -45,7 +45,7 @@ pub(crate) fn of_chapter(chapter: &Chapter, record: &ChapterRecord, files: &File
 pub(crate) fn secrets(chapter: &Chapter, record: &ChapterRecord) -> Vec<Drift> {
     let has_secret = |block: &&Block| {
         let own = record.of(block);
-        matches!(block.action, Action::Console(_) | Action::Picture(_) | Action::Recording(_))
+        matches!(block.action, Action::Console(_) | Action::Figure(_) | Action::Recording(_))
             && own.is_some_and(|own| own.has_secret(&block.rules))
     };
     let what = "has a record with a value that a rule now hides";
@@ -166,7 +166,7 @@ pub(crate) fn figure(
         Action::Recording(_) if !recording::same(then, now) => {
             "ends with another state than its record"
         }
-        Action::Made { .. } | Action::Picture(_) if then != now => "differs from its record",
+        Action::Made { .. } | Action::Figure(_) if then != now => "differs from its record",
         _ => return None,
     };
 

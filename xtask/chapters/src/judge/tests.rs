@@ -11,15 +11,15 @@ use super::accept::{self, hidden};
 use super::units::{self, Health};
 use super::{Drift, Policy, compare};
 use crate::document::redact::Memory;
-use crate::document::{self, Chapter, Role, edit, marks};
+use crate::document::{self, Chapter, Role, directives, edit};
 use crate::record::{Line, Observed, Outputs, Seen, StepRecord, Unit};
 
 fn page(text: &str) -> Chapter {
-    marks::read("p.md", text, &|_| Err(io::ErrorKind::NotFound.into()))
+    directives::read("p.md", text, &|_| Err(io::ErrorKind::NotFound.into()))
         .unwrap_or_else(|problems| panic!("{problems:?}\n{text}"))
 }
 
-/// A page with these lines. `@` starts a mark, and `¶` ends a line.
+/// A page with these lines. `@` starts a directive, and `¶` ends a line.
 fn short_page(lines: &str) -> Chapter {
     let line = |line: &str| match line.strip_prefix('@') {
         Some(mark) => format!("<!-- quorate: {mark} -->\n"),

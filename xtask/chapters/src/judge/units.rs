@@ -13,7 +13,7 @@ use regex::Regex;
 
 use super::servers::{self, REQUESTS};
 use crate::document::syntax::{self, Command};
-use crate::document::{Action, Block, Chapter, Console, Finding, Mode, Role, Step};
+use crate::document::{Action, Block, Chapter, Console, MaskedFailure, Mode, Role, Step};
 use crate::record::Unit;
 
 /// A unit must run this long after its start.
@@ -133,8 +133,14 @@ pub(crate) fn may_fail(chapter: &Chapter, index: usize, node: &String, unit: &st
     false
 }
 
-/// The finding for a unit that `block` has started. `None` unless it has failed or keeps crashing.
-pub(crate) fn finding(block: &Block, node: &str, unit: &Unit, health: Health) -> Option<Finding> {
+/// The masked failure for a unit that `block` has started. `None` unless it has failed or keeps
+/// crashing.
+pub(crate) fn masked_failure(
+    block: &Block,
+    node: &str,
+    unit: &Unit,
+    health: Health,
+) -> Option<MaskedFailure> {
     let Unit { name, result, .. } = unit;
     let text = match health {
         Health::Failed => format!("{name} has failed on {node} ({result})"),
@@ -147,7 +153,7 @@ pub(crate) fn finding(block: &Block, node: &str, unit: &Unit, health: Health) ->
     };
     let line = servers::steps(block).iter().rfind(starts).map_or(block.span.0, |step| step.line);
     let next = "correct the unit or its settings; if it may fail, show that, or add `lenient`";
-    Some(Finding::new(line, text, next))
+    Some(MaskedFailure::new(line, text, next))
 }
 
 /// The words of each call in a block, also those inside quotes.

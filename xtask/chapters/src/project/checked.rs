@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::{Project, directory, host_files, inputs, records};
 use crate::document::{Chapter, Making, Place, digest, sum};
 use crate::record::check::{CheckRecord, Circumstances};
-use crate::record::{Pictures, StepPlace};
+use crate::record::{Figures, StepPlace};
 
 /// What a check has noted about a chapter.
 #[derive(Serialize, Deserialize)]
@@ -24,7 +24,7 @@ pub(crate) struct Note {
     #[serde(default)]
     pub(crate) daemons: Vec<StepPlace>,
     #[serde(default)]
-    pub(crate) pictures: Pictures,
+    pub(crate) pictures: Figures,
     /// See [`key`]. Without one, the next check runs the chapter again.
     pub(crate) key: Option<String>,
     /// The names of the redaction rules that matched.

@@ -8,9 +8,9 @@ use anyhow::Context as _;
 
 use super::page_files::PageFile;
 use super::{Project, examples, inputs, records};
-use crate::document::marks::NO_HEADER;
+use crate::document::directives::NO_HEADER;
 use crate::document::markup::Part;
-use crate::document::{self, Chapter, Making, Problem, Source, marks, problem, source};
+use crate::document::{self, Chapter, Making, Problem, Source, directives, problem, source};
 
 /// A page of the book: its path and its parsed text.
 #[derive(Clone, Debug)]
@@ -66,7 +66,7 @@ fn loose_pages(project: &Project, files: &[PageFile]) -> (Vec<Page>, Vec<Problem
                 .map_err(|error| one(format!("cannot read the page: {error}")))?;
             // A file in another encoding is a mistake only if it has a header.
             let (text, _, is_malformed) = encoding_rs::UTF_8.decode(&bytes);
-            let chapter = marks::read(path, &text, &|earlier| project.read(earlier))?;
+            let chapter = directives::read(path, &text, &|earlier| project.read(earlier))?;
             match chapter.header.making {
                 Making::Nothing if *is_named => Err(one(NO_HEADER.into())),
                 Making::Fresh if is_malformed || text.contains('\0') => {
@@ -129,7 +129,8 @@ pub(crate) fn unlisted(project: &Project, pages: &[Page]) -> anyhow::Result<Vec<
     }
     let used: Vec<_> = used.iter().filter_map(|file| fs::canonicalize(file).ok()).collect();
     let is_unlisted = |file: &PathBuf| {
-        let has_header = |text: String| !matches!(marks::keys_of(&Source::of("", &text)), Ok(None));
+        let has_header =
+            |text: String| !matches!(directives::keys_of(&Source::of("", &text)), Ok(None));
         file.extension().is_some_and(|extension| extension == "md")
             && fs::canonicalize(file).is_ok_and(|file| !used.contains(&file))
             && project.limit.read_text(file).is_ok_and(has_header)
@@ -178,14 +179,14 @@ pub(crate) fn parse(
         vec![Problem::new(at, format!("cannot read {path}: {error}"))]
     })?;
     if !project.is_book() {
-        return marks::read(path, &text, &read);
+        return directives::read(path, &text, &read);
     }
 
     // `a/intro.md` is `a-intro`. An example has the name of its directory, and the book's settings.
     let example = examples::of_readme(path).filter(|_| path == page);
     let place = example.map_or(path.to_owned(), |name| project.page_path(&format!("{name}.md")));
     let name = example.unwrap_or(page.trim_suffix(".md")).replace('/', "-");
-    Ok(Chapter { name, ..marks::read_as(path, &place, &text, &read)? })
+    Ok(Chapter { name, ..directives::read_as(path, &place, &text, &read)? })
 }
 
 /// Reads a chapter again, as if these files had these texts.

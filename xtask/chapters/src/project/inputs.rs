@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 
 use super::Project;
-use crate::document::marks::includes::check_listing;
+use crate::document::directives::includes::check_listing;
 use crate::document::{self, Action, Block, Chapter, Making, Problem, problem};
 use crate::record::{self, FileRecord, Files};
 

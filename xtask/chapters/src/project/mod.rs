@@ -67,7 +67,7 @@ pub struct Overrides {
 }
 
 impl Overrides {
-    /// Whether a finding fails this chapter.
+    /// Whether a masked failure fails this chapter.
     pub(crate) fn is_strict(&self, chapter: &Chapter) -> bool {
         self.strict || chapter.header.is_strict
     }

@@ -5,7 +5,7 @@ use std::{fs, io};
 use anyhow::Context as _;
 
 use super::{Page, Project, examples};
-use crate::document::marks::shared::RULES_FILE;
+use crate::document::directives::shared::RULES_FILE;
 use crate::document::{Chapter, Rules};
 use crate::record::{self, ChapterRecord};
 use lab::paths::Exit;

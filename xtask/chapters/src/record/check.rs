@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::Pictures;
+use super::Figures;
 use crate::document::{Action, Block, Chapter, Layout, Place};
 
 /// When a check ran, and with which software.
@@ -70,7 +70,7 @@ pub(crate) struct CheckRecord {
     pub(crate) has_passed: bool,
     /// In the order of the text.
     pub(crate) blocks: Vec<CheckedBlock>,
-    pub(crate) pictures: Pictures,
+    pub(crate) pictures: Figures,
 }
 
 /// What has become of a block that is meant to run.
@@ -85,7 +85,7 @@ impl CheckRecord {
     /// The record of a run in which every block has passed.
     pub(crate) fn passed(chapter: &Chapter, circumstances: Option<Circumstances>) -> CheckRecord {
         let blocks = checked_blocks(chapter, &|_| Reached::Passed);
-        CheckRecord { circumstances, has_passed: true, blocks, pictures: Pictures::new() }
+        CheckRecord { circumstances, has_passed: true, blocks, pictures: Figures::new() }
     }
 
     /// How many of the blocks that readers see have this result.
@@ -135,7 +135,7 @@ pub(crate) fn checked_blocks(
     all
 }
 
-/// `None` for a block that asks nothing of a reader, such as a picture.
+/// `None` for a block that asks nothing of a reader, such as a figure.
 fn checked_block(chapter: &Chapter, block: &Block, reached: Reached) -> Option<CheckedBlock> {
     let is_file = matches!(&block.action, Action::File(shown) if shown.to.is_some());
     let (result, reason) = match (&block.action, reached) {

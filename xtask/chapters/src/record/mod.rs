@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::observed::{
-    Answer, InstalledPackage, Observed, Outputs, Pictures, Seen, Sign, StepPlace, Unit,
+    Answer, Figures, InstalledPackage, Observed, Outputs, Seen, Sign, StepPlace, Unit,
 };
 pub(crate) use self::processes::{NodeClock, Orphan, RunningProcess};
 pub(crate) use self::real::Line;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Line, NodeClock, StepRecord};
-use crate::document::Finding;
+use crate::document::MaskedFailure;
 
 /// The output of some blocks, by their indices in the chapter.
 pub(crate) type Outputs = BTreeMap<usize, Seen>;
@@ -13,8 +13,8 @@ pub(crate) type Outputs = BTreeMap<usize, Seen>;
 /// The position of a block, and the line of one of its steps.
 pub(crate) type StepPlace = (usize, usize);
 
-/// What each picture of a page shows, by the index of the line at which its mark starts.
-pub(crate) type Pictures = BTreeMap<usize, Vec<String>>;
+/// What each figure of a page shows, by the index of the line at which its directive starts.
+pub(crate) type Figures = BTreeMap<usize, Vec<String>>;
 
 /// The results of a chapter.
 #[derive(Debug, Default)]
@@ -24,10 +24,10 @@ pub(crate) struct Observed {
     /// The output of a second run on other nodes, if there was one.
     pub(crate) again: Outputs,
     /// What has happened to the servers of a block after its end, with the index of that block.
-    pub(crate) late: Vec<(usize, Finding)>,
+    pub(crate) late: Vec<(usize, MaskedFailure)>,
     /// The commands that have left a server running.
     pub(crate) daemons: Vec<StepPlace>,
-    pub(crate) pictures: Pictures,
+    pub(crate) figures: Figures,
     /// The output of the servers, by the name of a log file.
     pub(crate) logs: BTreeMap<String, Vec<String>>,
     /// The names of the redaction rules that matched some output.
@@ -58,7 +58,7 @@ pub(crate) struct Seen {
     /// Why a further run has not confirmed the output that this one would write.
     pub(crate) unconfirmed: Option<String>,
     /// What is wrong although no comparison shows it.
-    pub(crate) findings: Vec<Finding>,
+    pub(crate) masked_failures: Vec<MaskedFailure>,
     /// A unit of systemd that was started before the end of this block, and has failed.
     pub(crate) failed_unit: Option<String>,
     /// Why the block could not finish, such as a timeout or a lost node.

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::{ansi, checked, escape, lines, picture, player, tables, timeline, topology};
-use crate::document::{Action, Block, Console, Mode, Picture, Place, Role, Shown, node_values};
+use super::{ansi, checked, escape, figure, lines, player, tables, timeline, topology};
+use crate::document::{Action, Block, Console, Figure, Mode, Place, Role, Shown, node_values};
 use crate::project::provenance::Stamp;
 use crate::record::check::CheckRecord;
 use crate::record::real::{self, VARIES};
@@ -83,7 +83,7 @@ fn provenance_html(stamp: Option<&Stamp>) -> String {
 pub(crate) fn html(block: &Block, sources: &Sources<'_>) -> String {
     let record = sources.record.of(block).filter(|record| record.fence == block.digest);
     let steps = record.map(|record| record.steps.as_slice()).unwrap_or_default();
-    // Without a record, a picture comes from the last check.
+    // Without a record, a figure comes from the last check.
     let drawn = sources.checked.as_ref().and_then(|record| record.pictures.get(&block.span.0));
     let lines = steps.first().map(|step| &step.lines).or(drawn).map_or(&[][..], Vec::as_slice);
     match &block.action {
@@ -100,8 +100,8 @@ pub(crate) fn html(block: &Block, sources: &Sources<'_>) -> String {
             let text = if text.trim().is_empty() { sentence(event, *is_reset) } else { text };
             format!("<div class=\"event\">\n\n{text}\n\n</div>\n\n")
         }
-        Action::Picture(Picture { caption, .. }) => {
-            figure("picture", block, &picture::svg(lines, caption), caption)
+        Action::Figure(Figure { caption, .. }) => {
+            figure("picture", block, &figure::svg(lines, caption), caption)
         }
         Action::File(shown) => file_html(block, shown, sources.files),
         Action::Topology { caption } => {

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::escape;
-use crate::document::marks::comments;
+use crate::document::directives::comments;
 use crate::document::markup::Part;
 use crate::document::{Chapter, Edit};
 use crate::record::check::{BlockResult, CheckRecord, CheckedBlock};
@@ -205,7 +205,7 @@ mod tests {
             "words.md" => Ok("Only words.\n".to_owned()),
             _ => Err(std::io::ErrorKind::NotFound.into()),
         };
-        let page = crate::document::marks::read("p.md", &text, &read).unwrap();
+        let page = crate::document::directives::read("p.md", &text, &read).unwrap();
         let circumstances = Circumstances {
             date: "2027-01-04".to_owned(),
             commit: Some("0123456789abcdef".to_owned()),

@@ -3,10 +3,10 @@
 mod ansi;
 pub(crate) mod chapter;
 pub(crate) mod checked;
+mod figure;
 pub(crate) mod lines;
 pub(crate) mod narration;
 pub(crate) mod page;
-mod picture;
 pub mod plain;
 mod player;
 pub mod repository;

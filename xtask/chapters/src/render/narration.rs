@@ -61,7 +61,7 @@ fn markdown(chapter: &Chapter, lines: Range<usize>) -> String {
     for at in lines.clone() {
         let block = chapter.blocks.iter().find(|it| (it.extent.0..=it.extent.1).contains(&at));
         match block {
-            // The mark of the next block that is told ends the text.
+            // The directive of the next block that is told ends the text.
             Some(block) if block.hide || block.extent.1 >= lines.end => {}
             Some(_) => text.push_str("\n***\n"),
             None => text.push_str(&chapter.source.lines[at]),

@@ -1,11 +1,11 @@
 //! Keeps a recorded chapter readable as plain Markdown. `accept` writes the recorded values,
-//! listings, tables, pictures and the names of nodes into the source, and `check` compares them.
+//! listings, tables, figures and the names of nodes into the source, and `check` compares them.
 
 use std::collections::BTreeMap;
 
 use super::chapter::{place, sentence};
-use super::{picture, tables, timeline, topology};
-use crate::document::marks::{includes, patterns};
+use super::{figure, tables, timeline, topology};
+use crate::document::directives::{includes, patterns};
 use crate::document::markup::{is_fence, margin};
 use crate::document::{
     Action, At, Block, Chapter, Clip, Edit, Layout, Made, Mode, ONLY_PLAIN, Place, Problem, Shown,
@@ -19,7 +19,7 @@ use crate::record::{self, ChapterRecord};
 #[derive(Default)]
 struct Changes {
     edits: Vec<Edit>,
-    /// The text of each picture, by its path.
+    /// The text of each figure, by its path.
     pictures: BTreeMap<String, String>,
 }
 
@@ -123,7 +123,7 @@ fn label(
         let unnamed = || format!("{}_{}", chapter.name, pictures.len() + 1);
         let path =
             project.inside(&format!("verified/{}.svg", block.id.clone().unwrap_or_else(unnamed)));
-        let link = crate::document::marks::relative(&block.at.file, &path);
+        let link = crate::document::directives::relative(&block.at.file, &path);
         pictures.insert(path, svg + "\n");
         format!("![{}]({link})", as_text(caption))
     };
@@ -161,7 +161,7 @@ fn label(
             return None;
         }
         Action::Made { caption, .. } => draw(lines.join("\n"), caption),
-        Action::Picture(it) => draw(picture_file(lines, &it.caption), &it.caption),
+        Action::Figure(it) => draw(figure_file(lines, &it.caption), &it.caption),
         Action::Topology { caption } => {
             draw(styled(&topology::svg(lines, caption), "topology"), caption)
         }
@@ -175,7 +175,7 @@ fn label(
     })
 }
 
-/// The lines below the mark of a file: a fence with a copy, or else a link.
+/// The lines below the directive of a file: a fence with a copy, or else a link.
 fn listing(project: &Project, chapter: &Chapter, block: &Block, shown: &Shown) -> Vec<String> {
     let bytes = inputs::read_shown(project, &shown.path).unwrap_or_default();
     let text = String::from_utf8_lossy(&bytes);
@@ -186,7 +186,7 @@ fn listing(project: &Project, chapter: &Chapter, block: &Block, shown: &Shown) -
     // Such a line would end the block or include a file. A chapter that shows itself has one.
     let has_syntax = body.iter().any(|line| is_fence(line) || line.contains("{{#"));
     if has_syntax || *shown.path == *block.at.file {
-        let link = crate::document::marks::relative(&block.at.file, &shown.path);
+        let link = crate::document::directives::relative(&block.at.file, &shown.path);
         return vec![indented(&format!("See [the file]({link}).{ONLY_PLAIN}"))];
     }
     let (open, close) = match block.shown_at {
@@ -206,12 +206,12 @@ fn as_text(text: &str) -> String {
     text.chars().flat_map(escaped).collect()
 }
 
-/// A picture of the nodes that needs no page around it.
-pub(crate) fn picture_file(lines: &[String], caption: &str) -> String {
-    styled(&picture::svg(lines, caption), "picture")
+/// A figure of the nodes that needs no page around it.
+pub(crate) fn figure_file(lines: &[String], caption: &str) -> String {
+    styled(&figure::svg(lines, caption), "picture")
 }
 
-/// Gives a picture the styles that it would get from a page.
+/// Gives a figure the styles that it would get from a page.
 fn styled(svg: &str, class: &str) -> String {
     const COLOURS: &str = "svg { --fg: #222; --bg: #fff; --quote-bg: #f2f5f7; \
                            --sidebar-active: #1f6feb; background: #fff; }";
@@ -278,8 +278,8 @@ pub fn missing(project: &Project) -> anyhow::Result<Vec<Problem>> {
         let chapter = &page.chapter;
         let Changes { edits, pictures } =
             changes(project, chapter, &records::read(project, &chapter.name)?);
-        let picture = pictures.into_keys().next().map(|path| At { file: path.into(), line: 1 });
-        if let Some(at) = edits.into_iter().next().map(|edit| edit.at).or(picture) {
+        let figure = pictures.into_keys().next().map(|path| At { file: path.into(), line: 1 });
+        if let Some(at) = edits.into_iter().next().map(|edit| edit.at).or(figure) {
             let next = project.hint(&compare::accept_chapter(chapter));
             problems
                 .push(Problem::new(at, format!("the plain Markdown is not up to date; {next}")));

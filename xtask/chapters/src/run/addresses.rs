@@ -194,7 +194,8 @@ mod tests {
         ] {
             let page =
                 format!("<!-- quorate: net_admin = {net_admin}, hosts.'10.0.0.5' = 'h1' -->");
-            let page = crate::document::marks::read("p.md", &page, &|_| Ok(String::new())).unwrap();
+            let page =
+                crate::document::directives::read("p.md", &page, &|_| Ok(String::new())).unwrap();
             let addresses = Addresses::of(&page.header, own);
 
             assert_eq!(addresses.to_book(own), fixed);
@@ -205,7 +206,7 @@ mod tests {
     #[test]
     fn addresses_and_their_networks_are_exchanged() {
         let page = "<!-- quorate: nodes = 2, hosts = { '10.0.0.1' = 'h1', '10.0.0.9' = 'h2' } -->";
-        let page = crate::document::marks::read("p.md", page, &|_| Ok(String::new())).unwrap();
+        let page = crate::document::directives::read("p.md", page, &|_| Ok(String::new())).unwrap();
         let addresses = Addresses::of(&page.header, "");
         for (own, fixed) in [
             ("10.0.0.1:80,10.0.0.1. 10.0.0.9/24", "10.91.1.11:80,10.91.1.11. 10.91.1.12/24"),

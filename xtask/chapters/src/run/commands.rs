@@ -8,7 +8,7 @@ use anyhow::bail;
 
 use super::session::{Ended, Progress};
 use super::{InBlock, Left, Runner, Shared, captured_values, curl};
-use crate::document::{Block, Capture, Console, Finding, Layout, Mode, Role, Step};
+use crate::document::{Block, Capture, Console, Layout, MaskedFailure, Mode, Role, Step};
 use crate::judge::{compare, http, repetition};
 use crate::record::Seen;
 
@@ -69,7 +69,11 @@ impl Runner<'_> {
         {
             let all = console.answers.len();
             let text = format!("the commands have asked for {} of {all} answers", all - unused);
-            seen.findings.push(Finding::new(block.span.0, text, "remove the other answers"));
+            seen.masked_failures.push(MaskedFailure::new(
+                block.span.0,
+                text,
+                "remove the other answers",
+            ));
         }
         Ok(())
     }
@@ -228,9 +232,13 @@ impl Runner<'_> {
         // A later step may show the error, so this waits for the end of the block.
         let goes_on = console.waiting_time().is_some() && steps.end < console.steps.len();
         if !goes_on
-            && let Some(finding) = http_errors.iter().find_map(|it| it.finding(block, &seen.steps))
+            && let Some(masked_failure) =
+                http_errors.iter().find_map(|it| it.masked_failure(block, &seen.steps))
         {
-            seen.findings.push(Finding { text: self.cluster.generalise(&finding.text), ..finding });
+            seen.masked_failures.push(MaskedFailure {
+                text: self.cluster.generalise(&masked_failure.text),
+                ..masked_failure
+            });
         }
         Ok(())
     }

@@ -18,7 +18,8 @@ use lab::engine::State;
 /// On a node with systemd, the shells of the blocks run below this copy of the reaper.
 const REAPER_PATH: &str = "/usr/lib/quorate-book-reaper";
 
-/// Shell text that prints the state of the node after a command, as a mark. It starts no process.
+/// Shell text that prints the state of the node after a command, as a mark. It starts no
+/// process.
 pub(super) const REPORT: &str = "{ IFS=' ' read -r __time __rest </proc/uptime && \
     IFS=' ' read -r __rest __rest __rest __rest __pid </proc/loadavg && \
     IFS=' ' read -r __rest __rest __rest __rest __rest __session __rest </proc/$$/stat && \
@@ -85,8 +86,8 @@ impl Runner<'_> {
 
         let Daemons { runs, orphans, .. } = &self.left.daemons;
         let history = DaemonHistory { blocks: &self.chapter.blocks[..=self.index], runs, orphans };
-        for (block, finding) in history.findings() {
-            self.report(block, finding, observed);
+        for (block, masked_failure) in history.masked_failures() {
+            self.report(block, masked_failure, observed);
         }
     }
 

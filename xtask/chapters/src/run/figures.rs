@@ -1,4 +1,4 @@
-//! Collects what the pictures, tables and recordings of a chapter show.
+//! Collects what the figures, tables and recordings of a chapter show.
 
 use std::ops::Range;
 use std::thread;
@@ -7,19 +7,19 @@ use std::time::{Duration, Instant};
 use super::session::{Ended, Progress, Script, Session};
 use super::{ASK, HOME, Runner, addresses, captured_values, in_time};
 use crate::document::node_values::is_value;
-use crate::document::{Block, Clip, Made, Picture, PictureNode, values};
+use crate::document::{Block, Clip, Figure, FigureNode, Made, values};
 use crate::record::{Seen, StepRecord, generated, help, recording, timeline, topology};
 use lab::Output;
 use lab::engine::State;
 use lab::project::STATUS;
 
-/// A topology picture is a diagram of the cluster's nodes and their status. The runner records the
+/// A topology figure is a diagram of the cluster's nodes and their status. The runner records the
 /// status only after it has stayed unchanged for this time. The time must be longer than the
 /// interval of the members' health checks (one second).
 const SETTLED: Duration = Duration::from_secs(2);
 
 /// How long the runner waits, at most, for the cluster to become stable. The runner then records
-/// the topology picture.
+/// the topology figure.
 const UNSETTLED: Duration = Duration::from_secs(10);
 
 /// Time between two status queries while the runner waits for a stable cluster state.
@@ -55,44 +55,44 @@ impl Runner<'_> {
     }
 
     /// Notes the state of the nodes, and asks them for their roles.
-    pub(super) fn picture(
+    pub(super) fn figure(
         &mut self,
         block: &Block,
-        picture: &Picture,
+        figure: &Figure,
         seen: &mut Seen,
     ) -> anyhow::Result<()> {
         let mut states = self.cluster.states()?;
         states.retain(|state| self.nodes(block).contains(&state.name));
-        let words = picture.named_nodes();
+        let words = figure.named_nodes();
 
         let mut nodes = Vec::new();
         for state in states {
             let named = &self.left.named_nodes;
-            // After an election, a node that the picture does not name is another one in each run.
+            // After an election, a node that the figure does not name is another one in each run.
             let own_name = named.is_empty().then_some(&state.name);
             let word = own_name.or(named.word_for(&state.name, &words));
             let word = word.or(named.switched_off_as(&state.name)).cloned();
 
-            nodes.push(PictureNode { state, word, answer: String::new() });
+            nodes.push(FigureNode { state, word, answer: String::new() });
         }
-        if let Some(command) = &picture.command {
-            let is_asked = |node: &&mut PictureNode| {
-                node.state.state == State::Running && picture.role_of(node).is_none()
+        if let Some(command) = &figure.command {
+            let is_asked = |node: &&mut FigureNode| {
+                node.state.state == State::Running && figure.role_of(node).is_none()
             };
             self.ask_roles(block, command, nodes.iter_mut().filter(is_asked))?;
         }
-        let command = picture.command.clone().unwrap_or_default();
-        let lines = picture.describe(&nodes);
+        let command = figure.command.clone().unwrap_or_default();
+        let lines = figure.describe(&nodes);
         seen.steps.push(StepRecord { command, lines, ..StepRecord::default() });
         Ok(())
     }
 
-    /// Runs the command of a picture on these nodes at the same time, and notes their first lines.
+    /// Runs the command of a figure on these nodes at the same time, and notes their first lines.
     fn ask_roles<'n>(
         &mut self,
         block: &Block,
         command: &str,
-        nodes: impl Iterator<Item = &'n mut PictureNode>,
+        nodes: impl Iterator<Item = &'n mut FigureNode>,
     ) -> anyhow::Result<()> {
         let text = captured_values::line(&self.cluster.localise(command), &self.left.captured);
         let mut started = Vec::new();

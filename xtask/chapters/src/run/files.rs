@@ -5,7 +5,7 @@ use regex::Regex;
 
 use super::{Cluster, Runner};
 use crate::document::block::Saving;
-use crate::document::marks::includes;
+use crate::document::directives::includes;
 use crate::document::{Block, Shown, sum};
 use crate::record;
 

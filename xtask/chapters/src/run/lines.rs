@@ -1,4 +1,5 @@
-//! Turns what a command has printed into the lines that are compared, and looks for findings.
+//! Turns what a command has printed into the lines that are compared, and looks for masked
+//! failures.
 
 use anyhow::bail;
 
@@ -7,9 +8,9 @@ use super::labels::LabelledOutput;
 use super::session::{self, Ended, Progress};
 use super::{Runner, addresses};
 use crate::document::redact::Memory;
-use crate::document::{Block, Console, Finding, Step, colour, node_values, values};
+use crate::document::{Block, Console, MaskedFailure, Step, colour, node_values, values};
 use crate::judge::compare;
-use crate::judge::findings::{self, Failure};
+use crate::judge::masked_failures::{self, Failure};
 use crate::record::{Line, Seen, StepRecord};
 
 impl Runner<'_> {
@@ -34,7 +35,7 @@ impl Runner<'_> {
         record.exit = odd.or(exits.first()).copied().unwrap_or_default();
         let may_succeed = console.page.failure.is_some();
         if step.exit.is_some_and(|exit| exit == 0 || may_succeed) && record.exit == 0 {
-            seen.findings.extend(self.inner_failure(block, step, ended, &record.lines));
+            seen.masked_failures.extend(self.inner_failure(block, step, ended, &record.lines));
         }
         seen.steps.push(record);
         seen.real.push(real);
@@ -105,13 +106,13 @@ impl Runner<'_> {
         step: &Step,
         ended: &[Ended],
         output: &[String],
-    ) -> Option<Finding> {
+    ) -> Option<MaskedFailure> {
         let (node, failure) = self.nodes(block).into_iter().zip(ended).find_map(|(node, it)| {
             let command = self.command(step, &node).ok()?.text;
-            Some((node, findings::failure(&command, &it.signs, &it.lines)?))
+            Some((node, masked_failures::failure(&command, &it.signs, &it.lines)?))
         })?;
         let command = self.cluster.generalise(&failure.command);
-        Failure { command, ..failure }.finding(step, &node, output)
+        Failure { command, ..failure }.masked_failure(step, &node, output)
     }
 
     /// The output of all nodes, each below its label. If the text shows one output without labels,
@@ -165,7 +166,7 @@ impl Runner<'_> {
             if let Some(LabelledOutput { label, .. }) = other {
                 let next = "name the nodes that print it, with `node=` or with labels like `web:`";
                 let text = format!("{label} has not printed this output");
-                seen.findings.push(Finding::new(step.first, text, next));
+                seen.masked_failures.push(MaskedFailure::new(step.first, text, next));
             }
             return Ok(labelled);
         }

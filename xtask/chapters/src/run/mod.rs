@@ -212,8 +212,8 @@ pub(crate) fn resume(
             continue;
         }
         let stop = run.policy.ends_run(chapter, index, &seen);
-        if let (Action::Picture(_), [drawn]) = (&block.action, &seen.steps[..]) {
-            observed.pictures.insert(block.span.0, drawn.lines.clone());
+        if let (Action::Figure(_), [drawn]) = (&block.action, &seen.steps[..]) {
+            observed.figures.insert(block.span.0, drawn.lines.clone());
         }
         observed.seen.insert(index, seen);
         let mut later = chapter.blocks.iter().take(run.blocks.end).skip(index + 1);
@@ -329,7 +329,7 @@ impl<'a> Runner<'a> {
             Action::Console(console) => self.commands(block, console, seen),
             Action::Event { is_reset: true, .. } => self.reset(),
             Action::Event { event, .. } => self.cluster.cause(event),
-            Action::Picture(picture) => self.picture(block, picture, seen),
+            Action::Figure(figure) => self.figure(block, figure, seen),
             Action::File(shown) => self.file(block, shown),
             Action::Topology { .. } => self.topology(block, seen),
             Action::Timeline { .. } => self.timeline(block, seen),

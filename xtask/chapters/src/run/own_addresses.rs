@@ -143,7 +143,8 @@ mod tests {
     /// The addresses of two nodes, of which the page names that of the first.
     fn of(address: &str, text: &str) -> Result<OwnAddresses, String> {
         let page = format!("<!-- quorate: nodes = 2, hosts.'{address}' = 'h1' -->");
-        let page = crate::document::marks::read("p.md", &page, &|_| Ok(String::new())).unwrap();
+        let page =
+            crate::document::directives::read("p.md", &page, &|_| Ok(String::new())).unwrap();
         OwnAddresses::of(&page.header, text).unwrap()
     }
 

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use super::session::{Ended, Progress, Session};
 use super::{ASK, Cluster, Left, Runner, Seat, Shared, locked};
 use crate::document::syntax::Command;
-use crate::document::{Block, Console, Finding, Step, colour};
+use crate::document::{Block, Console, MaskedFailure, Step, colour};
 use crate::judge::http;
 use crate::judge::servers::{
     SIGNALLED, clears, has_request, is_awaited, is_client, may_ask, may_end, steps, stop_of,
@@ -168,10 +168,15 @@ impl Runner<'_> {
         troubles(observed) > before || (self.run.policy.is_strict && !observed.late.is_empty())
     }
 
-    /// Notes a finding for the earlier block at `index`, unless that is lenient.
-    pub(super) fn report(&self, index: usize, finding: Finding, observed: &mut Observed) {
+    /// Notes a masked failure for the earlier block at `index`, unless that is lenient.
+    pub(super) fn report(
+        &self,
+        index: usize,
+        masked_failure: MaskedFailure,
+        observed: &mut Observed,
+    ) {
         if self.chapter.blocks[index].console().is_some_and(|console| !console.is_lenient) {
-            observed.late.push((index, finding));
+            observed.late.push((index, masked_failure));
         }
     }
 
@@ -196,18 +201,24 @@ impl Runner<'_> {
             let got = observed.seen.get(&command.block).map_or(&[][..], |seen| &seen.steps);
             let is_shown_later = stop.is_some_and(Step::expects_text);
             if !is_shown_later
-                && let Some(finding) = errors.iter().find_map(|it| it.finding(block, got))
+                && let Some(masked_failure) =
+                    errors.iter().find_map(|it| it.masked_failure(block, got))
             {
-                let text = self.cluster.generalise(&finding.text);
-                return self.report(command.block, Finding { text, output, ..finding }, observed);
+                let text = self.cluster.generalise(&masked_failure.text);
+                return self.report(
+                    command.block,
+                    MaskedFailure { text, output, ..masked_failure },
+                    observed,
+                );
             }
 
             // A `stop` that shows output waits for the result of a command.
             let is_awaited = stop.is_some_and(|it| !it.expected.is_empty() || it.exit.is_none());
             if !is_awaited && !command.is_asked && !is_client(step) {
                 let text = format!("`{name}` has ended on {} with exit code 0", command.node);
-                let finding = Finding { output, ..Finding::new(step.line, text, ADVICE) };
-                self.report(command.block, finding, observed);
+                let masked_failure =
+                    MaskedFailure { output, ..MaskedFailure::new(step.line, text, ADVICE) };
+                self.report(command.block, masked_failure, observed);
             }
             return;
         }
@@ -249,13 +260,14 @@ impl Runner<'_> {
                 _ => is_client(&job.step),
             };
             if !is_right {
-                // One finding stands for all jobs of a command.
+                // One masked failure stands for all jobs of a command.
                 let is_same = |it: &&mut Job| it.step == job.step && it.seat == job.seat;
                 self.left.jobs.iter_mut().filter(is_same).for_each(|it| it.is_watched = false);
                 let code = code.map(|code| format!(" with exit code {code}")).unwrap_or_default();
                 let text = format!("the job of this command has ended on {}{code}", job.seat.0);
-                let finding = Finding { output, ..Finding::new(job.step.line, text, ADVICE) };
-                self.report(job.block, finding, observed);
+                let masked_failure =
+                    MaskedFailure { output, ..MaskedFailure::new(job.step.line, text, ADVICE) };
+                self.report(job.block, masked_failure, observed);
             }
         }
     }

@@ -517,7 +517,8 @@ fn first_bless_captures_from_unexpected_output() {
 /// A page whose only block saves this text in `/a`.
 fn saving_page(how: &str, text: &str) -> Chapter {
     let text = format!("<!-- quorate: -->\n<!-- quorate: file to=/a {how} -->\n```\n{text}```\n");
-    crate::document::marks::read("p.md", &text, &|_| Err(io::ErrorKind::NotFound.into())).unwrap()
+    crate::document::directives::read("p.md", &text, &|_| Err(io::ErrorKind::NotFound.into()))
+        .unwrap()
 }
 
 /// The text of the last upload.

@@ -77,7 +77,7 @@ pub(super) fn replay(command: &str) -> &'static str {
 mod tests {
 
     use super::*;
-    use crate::judge::findings::failure;
+    use crate::judge::masked_failures::failure;
     use crate::record::Sign;
 
     /// Runs a command in bash. Returns its output with its exit code, and its signs.

@@ -126,19 +126,19 @@ impl Runner<'_> {
         let block = &self.chapter.blocks[*index];
         let health = units::health(unit, since.elapsed(), waited);
 
-        if let Some(mut finding) = units::finding(block, node, unit, health) {
+        if let Some(mut masked_failure) = units::masked_failure(block, node, unit, health) {
             let journal = format!(
                 "journalctl --sync; journalctl -o cat -n 10 -u {}",
                 lab::quoted(&unit.name)
             );
             if let Ok(output) = self.cluster.exec(node, &journal, lab::STEP_LIMIT) {
                 let lines = output.lines.iter().map(|line| self.line(block, line, false).shown());
-                finding.output = lines.collect();
+                masked_failure.output = lines.collect();
             }
             for (_, seen) in observed.seen.range_mut(index..) {
                 seen.failed_unit = Some(unit.name.clone());
             }
-            observed.late.push((*index, finding));
+            observed.late.push((*index, masked_failure));
         }
         Some(health)
     }

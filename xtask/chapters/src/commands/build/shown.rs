@@ -118,7 +118,7 @@ fn wanted(block: &Block, steps: &[StepRecord], files: &Files) -> Option<Text> {
         }
         Action::NotRun(_)
         | Action::Event { .. }
-        | Action::Picture(_)
+        | Action::Figure(_)
         | Action::Topology { .. }
         | Action::Timeline { .. }
         | Action::Recording(_)
@@ -175,7 +175,7 @@ fn drawn(block: &Block, steps: &[StepRecord], html: &str) -> bool {
         })
     };
     match &block.action {
-        Action::Topology { .. } | Action::Picture(_) => marks("data-node", "node "),
+        Action::Topology { .. } | Action::Figure(_) => marks("data-node", "node "),
         Action::Timeline { .. } => marks("data-lane", "lane "),
         Action::Made { made: Made::Fields(_), .. } => inside("</table>").is_some_and(|table| {
             let row = |row: &str| {

@@ -130,7 +130,7 @@ impl<'a> Check<'a> {
         {
             note(options, &format!("chapter {}  unchanged since it last passed", chapter.name));
             let Note { fired, daemons, pictures, circumstances, .. } = known;
-            let observed = Observed { fired, daemons, pictures, ..Observed::default() };
+            let observed = Observed { fired, daemons, figures: pictures, ..Observed::default() };
             let circumstances = Some(circumstances);
             return Ok(Trial { known: true, observed, circumstances, ..Trial::idle(page) });
         }
@@ -167,7 +167,7 @@ impl<'a> Check<'a> {
             inputs,
             circumstances: trial.circumstances.clone().unwrap_or_default(),
             daemons: trial.observed.daemons.clone(),
-            pictures: trial.observed.pictures.clone(),
+            pictures: trial.observed.figures.clone(),
             key: key.filter(|_| trial.warnings.is_empty()),
             fired: trial.observed.fired.clone(),
         });
@@ -204,7 +204,7 @@ impl<'a> Check<'a> {
     }
 }
 
-/// How a chapter, its files and its new pictures differ from its record, apart from failed blocks.
+/// How a chapter, its files and its new figures differ from its record, apart from failed blocks.
 fn outdated(project: &Project, trial: &Trial) -> anyhow::Result<Vec<Drift>> {
     let chapter = &trial.page.chapter;
     if !chapter.is_recorded {

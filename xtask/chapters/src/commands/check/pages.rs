@@ -4,7 +4,7 @@
 use serde::Serialize;
 
 use crate::commands::trial::Trial;
-use crate::document::marks::comments;
+use crate::document::directives::comments;
 use crate::document::{self, Action, Chapter, Making};
 use crate::project::Project;
 use crate::record::check::{CheckRecord, CheckedBlock, Circumstances, Reached, checked_blocks};
@@ -22,11 +22,11 @@ pub(super) struct PageEntry {
     nodes: Vec<String>,
     summary: String,
     blocks: Vec<BlockEntry>,
-    pictures: Vec<PictureEntry>,
+    pictures: Vec<FigureEntry>,
 }
 
 #[derive(Serialize)]
-struct PictureEntry {
+struct FigureEntry {
     line: usize,
     caption: String,
     /// A whole image, with its styles.
@@ -65,7 +65,7 @@ pub(super) fn entry(project: &Project, trial: &Trial) -> Option<PageEntry> {
         circumstances: trial.circumstances.clone(),
         has_passed: trial.drifts.is_empty() && trial.lacking.is_none(),
         blocks: checked_blocks(chapter, &reached),
-        pictures: trial.observed.pictures.clone(),
+        pictures: trial.observed.figures.clone(),
     };
 
     let mut labels = checked::labels(chapter, &record);
@@ -91,17 +91,17 @@ pub(super) fn entry(project: &Project, trial: &Trial) -> Option<PageEntry> {
     })
 }
 
-/// The pictures that the check has drawn, without those of the pages that run before this one.
-fn pictures(chapter: &Chapter, record: &CheckRecord) -> Vec<PictureEntry> {
+/// The figures that the check has drawn, without those of the pages that run before this one.
+fn pictures(chapter: &Chapter, record: &CheckRecord) -> Vec<FigureEntry> {
     let mut entries = Vec::new();
     for block in chapter.blocks.iter().filter(|block| block.span.0 < chapter.own_lines()) {
-        if let Action::Picture(picture) = &block.action
+        if let Action::Figure(figure) = &block.action
             && let Some(lines) = record.pictures.get(&block.span.0)
         {
-            entries.push(PictureEntry {
+            entries.push(FigureEntry {
                 line: block.at.line,
-                caption: picture.caption.clone(),
-                svg: plain::picture_file(lines, &picture.caption),
+                caption: figure.caption.clone(),
+                svg: plain::figure_file(lines, &figure.caption),
                 margin: comments::margin_for(&chapter.source.lines, block.span.0),
             });
         }

@@ -14,7 +14,7 @@ use regex::Regex;
 
 use self::text::{Converted, Old, Version};
 use super::select;
-use crate::document::marks::shared::RULES_FILE;
+use crate::document::directives::shared::RULES_FILE;
 use crate::document::{Chapter, Problem, printable, problem};
 use crate::project::{Project, documents, examples, inputs, records};
 use crate::record::{self, ChapterRecord};
@@ -102,7 +102,7 @@ fn chapters_with_braces(folder: &Path) -> anyhow::Result<usize> {
     // The paths of version 1 start at the parent of the book, and its `host` blocks run there.
     let is_first = |(file, _): &(String, String)| {
         Old::load(file, &|path| project.read(path))
-            .is_ok_and(|old| old.version(language) == Version::One && !old.has_marks())
+            .is_ok_and(|old| old.version(language) == Version::One && !old.has_directives())
     };
     let has_root = project.settings.root.is_some();
     let needs_root = !has_root && language != Some(2) && pages(&project)?.iter().any(is_first);
@@ -117,7 +117,8 @@ fn chapters_with_braces(folder: &Path) -> anyhow::Result<usize> {
         let record = project.read(&path).map(|text| serde_json::from_str::<ChapterRecord>(&text));
         let record =
             record.unwrap_or(Ok(ChapterRecord::default())).with_context(|| path.clone())?;
-        let is_page = record.schema == record::SCHEMA || (record.schema == 0 && old.has_marks());
+        let is_page =
+            record.schema == record::SCHEMA || (record.schema == 0 && old.has_directives());
         let was_chapter = old.header().is_some()
             && (record.schema > 0 || (language == Some(2) && !has_only_pages));
         if !old.has_braces() && (is_page || !was_chapter) {

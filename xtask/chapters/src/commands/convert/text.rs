@@ -7,7 +7,7 @@ use anyhow::{Context as _, ensure};
 use regex::Regex;
 
 use crate::document::attributes;
-use crate::document::marks::{self, relative};
+use crate::document::directives::{self, relative};
 use crate::document::markup::{Part, is_fence};
 use crate::document::source::{Read, beside};
 use crate::document::syntax::Command;
@@ -18,7 +18,7 @@ use lab::project::CHAPTER_HEADER;
 
 /// The maximum nesting depth of `{{#include}}` lines.
 const DEPTH_MAX: usize = 4;
-/// The words that became the names of marks without a block.
+/// The words that became the names of directives without a block.
 const FIGURES: &str = "picture topology timeline recording provenance commands schema graph";
 
 /// In version 1, all nodes had an agent, and each command had its own shell.
@@ -79,7 +79,7 @@ impl Words {
     }
 
     /// A comment with these words and further lines.
-    fn mark(&self, name: &str, body: &[String]) -> Vec<String> {
+    fn directive(&self, name: &str, body: &[String]) -> Vec<String> {
         let start = format!("{CHAPTER_HEADER} {name} {}", self.0.join(" ")).trim_end().to_owned();
         if body.is_empty() {
             return vec![start + " -->"];
@@ -129,9 +129,11 @@ impl Old {
         Part::fences(&self.source.lines).any(|code| braces::has_old_key(&code))
     }
 
-    /// Whether it has marks in comments, which no chapter had.
-    pub(super) fn has_marks(&self) -> bool {
-        marks::own_comments(&self.source).iter().any(|(_, text)| marks::is_mark(text))
+    /// Whether it has directives in comments, which no chapter had.
+    pub(super) fn has_directives(&self) -> bool {
+        directives::own_comments(&self.source)
+            .iter()
+            .any(|(_, text)| directives::is_directive(text))
     }
 
     pub(super) fn header(&self) -> Option<toml::Table> {
@@ -139,7 +141,7 @@ impl Old {
         let keys = first.strip_circumfix(CHAPTER_HEADER, "-->")?;
         crate::document::header::keys_of_page(keys, &self.source.at(0))
             .ok()
-            .filter(|_| !marks::is_mark(keys))
+            .filter(|_| !directives::is_directive(keys))
     }
 
     /// The name of its record. A chapter that began with an example had the example's.
@@ -212,9 +214,12 @@ impl Old {
                 let is_recorded =
                     record.blocks.iter().any(|own| Some(&own.fence) == block.digest.as_ref());
                 self.new_block(&code, words, chapter, is_recorded, &mut block, &mut new.files)
-            } else if is_in_chapter && (code.is_shell() || code.needs_mark()) {
-                [Words(Vec::new()).mark("skip", &[]), fenced(&code, &code.info, &code.frame.body)]
-                    .concat()
+            } else if is_in_chapter && (code.is_shell() || code.needs_directive()) {
+                [
+                    Words(Vec::new()).directive("skip", &[]),
+                    fenced(&code, &code.info, &code.frame.body),
+                ]
+                .concat()
             } else {
                 text.extend_from_slice(&lines[open..=close]);
                 continue;
@@ -226,7 +231,7 @@ impl Old {
             let mut place = Words::of(&code);
             place.0.retain(|word| word.starts_with("node="));
             let back = if is_first && moves {
-                place.mark("setup", &["cd".to_owned()])
+                place.directive("setup", &["cd".to_owned()])
             } else {
                 Vec::new()
             };
@@ -304,19 +309,19 @@ impl Old {
             let own = path.as_ref().map_or(written.clone(), |path| relative(&self.path, path));
             files.extend(path.map(|path| (path, written)));
             let quote = if own.contains(' ') { "\"" } else { "" };
-            let mark = words.mark(&format!("file={quote}{own}{quote}"), &[]);
-            return if words.has("hide") { mark } else { [mark, fence(body)].concat() };
+            let directive = words.directive(&format!("file={quote}{own}{quote}"), &[]);
+            return if words.has("hide") { directive } else { [directive, fence(body)].concat() };
         }
         if let Some(event) = words.take("event") {
-            return [Words(vec![event]).mark("event", &[]), body.clone()].concat();
+            return [Words(vec![event]).directive("event", &[]), body.clone()].concat();
         }
         if let Some(at) = FIGURES.split(' ').find_map(|name| words.position(name)) {
             let name = words.0.remove(at);
-            return words.mark(&name, body);
+            return words.directive(&name, body);
         }
         if words.take("norun").is_some() {
             words.0.retain(|word| word.starts_with("reason=") || word.starts_with("id="));
-            return [words.mark("skip", &[]), fence(body)].concat();
+            return [words.directive("skip", &[]), fence(body)].concat();
         }
 
         let stopped = words.take("stop");
@@ -343,22 +348,22 @@ impl Old {
 
         match stopped {
             Some(name) => {
-                let mark = words.mark(&format!("stop {name}"), &[]);
+                let directive = words.directive(&format!("stop {name}"), &[]);
                 let output = match (body.is_empty(), words.has("hide")) {
                     (true, _) => Vec::new(),
-                    (false, true) => Words(Vec::new()).mark("expect", &body),
+                    (false, true) => Words(Vec::new()).directive("expect", &body),
                     (false, false) => {
-                        [Words(Vec::new()).mark("output", &[]), fence(&body)].concat()
+                        [Words(Vec::new()).directive("output", &[]), fence(&body)].concat()
                     }
                 };
-                [mark, output].concat()
+                [directive, output].concat()
             }
             None if !body.iter().any(|line| line.contains("-->"))
                 && words.take("hide").is_some() =>
             {
-                words.mark("setup", &body)
+                words.directive("setup", &body)
             }
-            None => [words.mark("run", &[]), fence(&body)].concat(),
+            None => [words.directive("run", &[]), fence(&body)].concat(),
         }
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use anyhow::{Context as _, ensure};
 
 use super::Texts;
-use crate::document::marks::shared;
+use crate::document::directives::shared;
 use crate::document::{Chapter, edit, problem, retired};
 use crate::project::{Page, Project, documents, examples, inputs, records};
 use crate::record::{self, ChapterRecord, FileRecord};

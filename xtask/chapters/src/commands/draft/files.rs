@@ -7,7 +7,7 @@ use regex::Regex;
 use super::programs;
 use super::prose::{self, has_word, regex};
 use super::scan::{Code, Page};
-use crate::document::marks::editors::{self, Opened};
+use crate::document::directives::editors::{self, Opened};
 use crate::document::markup::{NamedPrompt, Part, is_remark};
 use crate::document::syntax::Command;
 
@@ -29,8 +29,8 @@ pub(super) struct Destination {
 }
 
 impl Destination {
-    /// The mark, if the page leaves no choice.
-    pub(super) fn mark(&self) -> Option<String> {
+    /// The directive, if the page leaves no choice.
+    pub(super) fn directive(&self) -> Option<String> {
         let [path] = &self.paths[..] else { return None };
         Some(format!("file to={path}{}", self.how?))
     }
@@ -120,7 +120,7 @@ pub(super) fn below_editor(code: &Code) -> Option<Destination> {
 const EDITS: &str = "add adding added append change changing edit editing insert modify modifying \
     set uncomment update";
 
-/// The word of the mark `file`, if the text says how the block gets into the file.
+/// The word of the directive `file`, if the text says how the block gets into the file.
 fn saving(text: &str, path: &str, body: &[String], is_created: bool) -> Option<&'static str> {
     const POSITIONS: &str = "above after before beginning between block blocks existing inside \
         option options parameter section stanza start top under within";

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::directives::{Proposal, client_in};
 use super::machines::Machines;
-use super::marks::{Proposal, client_in};
 use super::network;
 use super::programs::{self, Kind};
 use super::prose::has_word;
@@ -11,14 +11,14 @@ use super::scan::Page;
 use crate::document::syntax::Command;
 use crate::document::values::placeholders;
 
-/// The keys of the header, for the blocks with these marks.
-pub(super) fn keys(page: &Page<'_>, machines: &Machines, marks: &[Proposal]) -> toml::Table {
+/// The keys of the header, for the blocks with these directives.
+pub(super) fn keys(page: &Page<'_>, machines: &Machines, directives: &[Proposal]) -> toml::Table {
     let (mut packages, mut values) = (BTreeSet::new(), BTreeSet::new());
     let mut has_systemd = false;
     let mut has_ssh = false;
     let mut has_net_admin = false;
-    for (code, proposal) in page.codes.iter().zip(marks) {
-        let mark = proposal.mark.as_deref().unwrap_or_default();
+    for (code, proposal) in page.codes.iter().zip(directives) {
+        let directive = proposal.directive.as_deref().unwrap_or_default();
         let runs = proposal.runs(code);
         for step in code.steps() {
             let command = Command::of(&step.command);
@@ -30,11 +30,11 @@ pub(super) fn keys(page: &Page<'_>, machines: &Machines, marks: &[Proposal]) -> 
             has_net_admin |= runs && command.calls().any(network::needs_net_admin);
             values.extend(placeholders(&step.command).filter(|_| runs).map(str::to_owned));
         }
-        if let Some(client) = client_in(mark).filter(|_| code.session.is_some()) {
+        if let Some(client) = client_in(directive).filter(|_| code.session.is_some()) {
             packages.extend(
                 Command::of(&client).calls().flat_map(programs::packages).map(str::to_owned),
             );
-        } else if mark.starts_with("file") || mark.contains("into=") {
+        } else if directive.starts_with("file") || directive.contains("into=") {
             values.extend(placeholders(&code.part.frame.body.join("\n")).map(str::to_owned));
         }
     }

@@ -11,7 +11,7 @@ use super::network;
 use super::programs::has;
 use super::prose::{self, has_word, regex};
 use super::scan::{Code, Page};
-use crate::document::marks::places::nodes_in_comment;
+use crate::document::directives::places::nodes_in_comment;
 use crate::document::markup::NamedPrompt;
 
 /// Words for any machine. With a number, they all mean the same one.

@@ -2,10 +2,10 @@
 //! nothing.
 
 mod clients;
+mod directives;
 mod files;
 mod header;
 mod machines;
-mod marks;
 mod network;
 mod own_programs;
 mod programs;
@@ -23,10 +23,10 @@ use std::process::ExitCode;
 use anyhow::Context as _;
 use similar::TextDiff;
 
-use self::marks::Proposal;
+use self::directives::Proposal;
 use self::site::Site;
-use crate::document::marks::comments;
-use crate::document::marks::shared::Shared;
+use crate::document::directives::comments;
+use crate::document::directives::shared::Shared;
 use crate::document::source::Read;
 use crate::document::{self, Edit, Problem, Source, edit, markup, printable, problem};
 use crate::project::{Project, git};
@@ -135,8 +135,8 @@ fn drafted(
     for (path, source, shared) in &pages {
         let page = scan::page(source, &site.programs, &shared.keys);
         let machines = machines::of(&page);
-        let proposals = marks::of(&page, &machines, &site);
-        let needs_header = page.header.is_none() && marks::has_commands(&page, &proposals);
+        let proposals = directives::of(&page, &machines, &site);
+        let needs_header = page.header.is_none() && directives::has_commands(&page, &proposals);
         if page.header.is_none() && !needs_header {
             continue;
         }
@@ -169,7 +169,9 @@ impl Draft<'_> {
         let mut withdrawn = BTreeSet::new();
         loop {
             let new = self.applied(text, site);
-            let Err(problems) = document::marks::read(self.path, &new, read) else { return Ok(()) };
+            let Err(problems) = document::directives::read(self.path, &new, read) else {
+                return Ok(());
+            };
 
             let ends = self.new_spans(site);
             let known = withdrawn.len();
@@ -177,7 +179,7 @@ impl Draft<'_> {
             for problem in problems.iter().filter(|problem| *problem.at.file == *self.path) {
                 let line = problem.at.line - 1;
                 let index = ends.iter().position(|(_, last)| line <= *last);
-                if let Some(index) = index.filter(|index| !self.page.codes[*index].has_mark)
+                if let Some(index) = index.filter(|index| !self.page.codes[*index].has_directive)
                     && withdrawn.insert((index, held[index]))
                 {
                     let code = &self.page.codes[index];
@@ -228,11 +230,11 @@ impl Draft<'_> {
     fn edits(&self, site: &Site) -> Vec<Edit> {
         let mut edits = Vec::new();
         for (code, proposal) in self.page.codes.iter().zip(&self.proposals) {
-            if let Some(mark) = &proposal.written() {
+            if let Some(directive) = &proposal.written() {
                 edits.push(comments::before(
                     self.source,
                     code.first_line,
-                    mark,
+                    directive,
                     site.has_inline_fences,
                 ));
             }

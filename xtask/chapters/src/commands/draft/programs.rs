@@ -1,7 +1,7 @@
 //! What a draft knows about the programs that tutorials use.
 
 use crate::document::Step;
-use crate::document::marks::editors;
+use crate::document::directives::editors;
 use crate::document::syntax::{self, Command, program};
 
 /// Packages of Debian, each with the programs that tutorials start.
@@ -74,7 +74,7 @@ pub(super) fn has(list: &str, word: &str) -> bool {
     list.split(' ').any(|it| it == word)
 }
 
-/// What a call does, if that matters for its mark.
+/// What a call does, if that matters for its directive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Install,

@@ -7,9 +7,11 @@ use regex::Regex;
 use super::clients::Session;
 use super::own_programs::OwnPrograms;
 use super::{files, prose, shape};
+use crate::document::directives::steps::{self, Prompt};
+use crate::document::directives::{
+    after_front_matter, comments, is_directive, name_and_words, own_text,
+};
 use crate::document::header::FenceKind;
-use crate::document::marks::steps::{self, Prompt};
-use crate::document::marks::{after_front_matter, comments, is_mark, name_and_words, own_text};
 use crate::document::markup::{self, Part, margin};
 use crate::document::{Header, Role, Source, Step};
 
@@ -31,9 +33,9 @@ impl Page<'_> {
     pub(super) fn header_line(&self) -> usize {
         static KEY: LazyLock<Regex> =
             LazyLock::new(|| Regex::new(r"^ {0,3}[\w-]+:").expect("a constant"));
-        let is_mark = |line: &String| line.contains(" quorate:");
+        let is_directive = |line: &String| line.contains(" quorate:");
         let first_code = self.codes.first().map_or(self.lines.len(), |code| code.first_line);
-        let marked = self.lines[self.start..first_code].iter().position(is_mark);
+        let marked = self.lines[self.start..first_code].iter().position(is_directive);
         let lines = &self.lines[..marked.map_or(first_code, |at| self.start + at)];
 
         let mut start = self.start;
@@ -75,7 +77,7 @@ pub(super) struct Code {
     pub(super) session: Option<Session>,
     /// Whether a comment after it holds its output.
     pub(super) has_expectation: bool,
-    pub(super) has_mark: bool,
+    pub(super) has_directive: bool,
     /// The heading, if the block is the first one below it.
     pub(super) heading: Option<String>,
     /// The text since the last block or heading.
@@ -84,14 +86,14 @@ pub(super) struct Code {
     pub(super) commands: Option<Steps>,
     /// Whether its commands follow prompts.
     pub(super) has_prompts: bool,
-    /// The prompt, if a mark must name it.
+    /// The prompt, if a directive must name it.
     pub(super) prompt: Option<&'static str>,
 }
 
 impl Code {
-    /// Whether a check would run the block, or reject it, if it had no mark.
-    pub(super) fn runs_unmarked(&self) -> bool {
-        self.part.is_shell() || self.part.needs_mark()
+    /// Whether a check would run the block, or reject it, if it had no directive.
+    pub(super) fn runs_without_directive(&self) -> bool {
+        self.part.is_shell() || self.part.needs_directive()
     }
 
     /// The line of the block that has this index in the page.
@@ -132,7 +134,7 @@ pub(super) fn page<'s>(source: &'s Source, own: &OwnPrograms, shared: &toml::Tab
         defaults: header("", source, shared),
         codes: Vec::new(),
     };
-    let (mut heading, mut prose, mut has_mark) = (None, String::new(), false);
+    let (mut heading, mut prose, mut has_directive) = (None, String::new(), false);
     let mut line = page.start;
     while line < lines.len() {
         if let Some(part) = Part::fence(lines, line).or_else(|| indented(source, line, own)) {
@@ -156,7 +158,7 @@ pub(super) fn page<'s>(source: &'s Source, own: &OwnPrograms, shared: &toml::Tab
                 first_line,
                 session,
                 has_expectation: false,
-                has_mark: std::mem::take(&mut has_mark) || is_declared_text,
+                has_directive: std::mem::take(&mut has_directive) || is_declared_text,
                 heading: heading.take(),
                 prose: std::mem::take(&mut prose),
                 has_prompts,
@@ -164,10 +166,10 @@ pub(super) fn page<'s>(source: &'s Source, own: &OwnPrograms, shared: &toml::Tab
             });
         } else if let Some((comment, true)) = Part::comment(lines, line) {
             match own_text(&comment) {
-                Some(text) if is_mark(&text) => {
+                Some(text) if is_directive(&text) => {
                     let (name, words) = name_and_words(text.trim_start());
                     let is_hidden = words.split_whitespace().any(|word| word == "hide");
-                    has_mark =
+                    has_directive =
                         ["run", "output", "skip"].contains(&name) || (name == "file" && !is_hidden);
                     if let Some(last) = page.codes.last_mut() {
                         last.has_expectation |= name == "expect";
@@ -186,7 +188,7 @@ pub(super) fn page<'s>(source: &'s Source, own: &OwnPrograms, shared: &toml::Tab
             // Such text is no sentence that leads to a block.
             line = other.span.1;
         } else {
-            has_mark &= margin(&lines[line]).1.is_empty();
+            has_directive &= margin(&lines[line]).1.is_empty();
             prose.extend([margin(&lines[line]).1, "\n"]);
         }
         line += 1;

@@ -9,8 +9,8 @@ use regex::Regex;
 
 use super::own_programs::{OwnPrograms, belongs_to};
 use super::{Draft, key_lines, programs, scan};
-use crate::document::marks::relative;
-use crate::document::marks::shared::{self, Shared};
+use crate::document::directives::relative;
+use crate::document::directives::shared::{self, Shared};
 use crate::document::source::beside;
 use crate::document::syntax::{self, Command};
 use crate::document::{Source, markup};
@@ -114,11 +114,11 @@ impl Site {
     pub(super) fn add_own_programs(
         &self,
         page: &scan::Page<'_>,
-        marks: &[super::marks::Proposal],
+        directives: &[super::directives::Proposal],
         path: &str,
         keys: &mut toml::Table,
     ) {
-        for command in super::marks::commands(page, marks) {
+        for command in super::directives::commands(page, directives) {
             for words in Command::of(&command).calls() {
                 let name = syntax::program(words).0;
                 let mut packages = self.packages.iter().chain(&self.names);
@@ -148,7 +148,7 @@ impl Site {
         }
 
         let mut common = moved(headers[0].1, headers[0].0, file);
-        // Each page keeps its nodes, because its marks name them.
+        // Each page keeps its nodes, because its directives name them.
         common.retain(|key, _| key != "nodes" && key != "hosts");
         for (path, keys) in &headers {
             let mut lacking = common.clone();

@@ -6,7 +6,7 @@ use proptest::test_runner::RngSeed;
 
 use super::Texts;
 use super::site::Site;
-use crate::document::marks;
+use crate::document::directives;
 
 fn no_file(_: &str) -> std::io::Result<String> {
     Err(std::io::ErrorKind::NotFound.into())
@@ -25,7 +25,8 @@ fn drafted(path: &str, text: &str) -> String {
 fn comments(text: &str) -> String {
     let text = text.replace('|', "\n");
     let new = drafted("p.md", &text);
-    marks::read("p.md", &new, &|_| Ok(String::new())).unwrap_or_else(|it| panic!("{it:?}\n{new}"));
+    directives::read("p.md", &new, &|_| Ok(String::new()))
+        .unwrap_or_else(|it| panic!("{it:?}\n{new}"));
     assert_eq!(drafted("p.md", &new), new, "a second draft adds nothing");
     let added = new.lines().filter(|line| !text.lines().any(|old| old == *line));
     Vec::from_iter(added).join(" ").replace("<!-- quorate: ", "").replace(" -->", ";")
@@ -37,7 +38,7 @@ fn questions(text: &str) -> String {
     super::drafted(&texts, Site::default(), &no_file, false).unwrap().questions.join("\n")
 }
 
-/// The marks for a page that has one node.
+/// The directives for a page that has one node.
 fn marks_for_one_node(text: &str) -> String {
     let found = comments(&format!("```sh|true|```|# Next|{text}"));
     let (header, marks) = found.split_once(';').unwrap();
@@ -157,7 +158,8 @@ fn options_of_a_directive_are_no_commands() {
                 ```{code-block} bash|:caption: List it||ls|```|\
                 ```{terminal}|:input: pwd|/root|```|\
                 Create `/etc/a`:|```{code-block} ini|:linenos:||b|```";
-    let page = marks::read("p.md", &drafted("p.md", &text.replace('|', "\n")), &no_file).unwrap();
+    let page =
+        directives::read("p.md", &drafted("p.md", &text.replace('|', "\n")), &no_file).unwrap();
     let steps = page.blocks.iter().filter_map(|block| block.console()).flat_map(|run| &run.steps);
     let steps = Vec::from_iter(steps.map(|step| (step.command.as_str(), step.expected.join("|"))));
     let expected = [("echo a \\\n  b", "a b"), ("ls", ""), ("pwd", "/root")];
@@ -199,7 +201,7 @@ fn open_question_keeps_its_block_from_running() {
         assert!(found.contains(expected), "{found}");
 
         let page =
-            marks::read("p.md", &drafted("p.md", &text.replace('|', "\n")), &no_file).unwrap();
+            directives::read("p.md", &drafted("p.md", &text.replace('|', "\n")), &no_file).unwrap();
         assert_eq!(page.blocks.iter().filter(|block| !block.action.is_idle()).count(), 2, "{text}");
     }
 }
@@ -229,7 +231,7 @@ fn name_that_ends_with_a_role_is_a_node() {
 #[test]
 fn table_of_names_and_addresses_gives_the_nodes() {
     let text = "|Name|Address|\n|-|-|\n|infra0|10.0.1.10|\n|infra1|10.0.1.11|\n\n```sh\na\n```\n";
-    let page = marks::read("p.md", &drafted("p.md", text), &no_file).unwrap();
+    let page = directives::read("p.md", &drafted("p.md", text), &no_file).unwrap();
     assert_eq!(page.header.names, ["infra0", "infra1"]);
     assert_eq!(page.header.machines.unwrap().hosts["10.0.1.11"], "infra1");
 }
@@ -253,7 +255,7 @@ fn mark_that_the_checker_rejects_is_withdrawn() {
 
 #[test]
 fn comments_stand_where_they_change_no_built_page() {
-    // `H` is the header, and `M` a mark. `_` is an empty line that comes with it.
+    // `H` is the header, and `M` a directive. `_` is an empty line that comes with it.
     for marked in [
         "# A|H||```sh|a|```",
         "---|a: b|---||A|===|H|```sh|a|```",
@@ -290,7 +292,7 @@ fn keys_that_all_pages_have_go_into_one_file() {
     assert!(new["d/e/b.md"].starts_with("<!-- quorate: nodes = [\"node1\"] -->\n"));
 
     let read = |path: &str| new.get(path).cloned().map_or_else(|| no_file(path), Ok);
-    let header = marks::read("d/a.md", &new["d/a.md"], &read).unwrap().header;
+    let header = directives::read("d/a.md", &new["d/a.md"], &read).unwrap().header;
     assert!(header.is_strict);
     assert_eq!(header.machines.unwrap().packages, ["shop", "jq"]);
 }
@@ -309,7 +311,7 @@ proptest! {
         let mut written = new.chars();
         prop_assert!(old.chars().filter(|c| !c.is_whitespace()).all(|c| written.any(|it| it == c)));
         if new != old {
-            prop_assert!(marks::read("p.md", &new, &no_file).is_ok(), "{}", new);
+            prop_assert!(directives::read("p.md", &new, &no_file).is_ok(), "{}", new);
         }
     }
 }

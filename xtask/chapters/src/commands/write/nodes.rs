@@ -5,7 +5,7 @@ use std::fmt;
 use super::inputs::SavedPage;
 use crate::commands::report;
 use crate::document::Action;
-use crate::document::marks::sessions;
+use crate::document::directives::sessions;
 use crate::project::Project;
 use crate::run::{self, Left, Real};
 

@@ -223,7 +223,7 @@ impl Pattern {
         let mut pairs = vec![Checked::Not; actual.len()];
         for (at, _) in wanted {
             candidates[at].extend((0..actual.len()).filter(|line| fits(at, *line)));
-            // A partner with another indentation would be a finding.
+            // A partner with another indentation would be a masked failure.
             candidates[at].sort_by_key(|line| depth(&actual[*line]) != depth(&self.texts[at]));
             if !assign(at, &candidates, &mut pairs, &mut vec![false; actual.len()]) {
                 return None;

@@ -38,11 +38,11 @@ pub(super) fn missed_goal(block: &Block, seen: &Seen) -> Option<String> {
 }
 
 fn is_failure(block: &Block, seen: &Seen) -> bool {
-    // Visible output may show the message of a finding, but a hidden one never gets it.
+    // Visible output may show the message of a masked failure, but a hidden one never gets it.
     let last = block.console().and_then(|console| console.steps.last());
-    let hides_finding =
-        !seen.findings.is_empty() && last.is_some_and(|step| step.layout != Layout::Visible);
-    has_failed(block, seen) || hides_finding || in_output(block, seen).is_some()
+    let hides_masked_failure =
+        !seen.masked_failures.is_empty() && last.is_some_and(|step| step.layout != Layout::Visible);
+    has_failed(block, seen) || hides_masked_failure || in_output(block, seen).is_some()
 }
 
 /// The positions of the blocks that ran after a failure on the same nodes, each with its advice.

@@ -11,13 +11,13 @@ use regex::Regex;
 
 use super::volatile::Volatile;
 use super::{order, varying, wildcards};
-use crate::document::marks::comments::Expectation;
-use crate::document::marks::steps;
+use crate::document::directives::comments::Expectation;
+use crate::document::directives::steps;
 use crate::document::markup::Part;
 use crate::document::syntax::Command;
 use crate::document::{Action, Block, Chapter, Console, Edit, Layout, Match, Mode, Step};
 use crate::judge::compare::{has_failed, is_right};
-use crate::judge::findings;
+use crate::judge::masked_failures;
 use crate::record::Seen;
 
 /// Nobody would review a longer output of a node.
@@ -84,9 +84,11 @@ pub(super) fn edit(
     }
 
     // Nobody would see that the comment expects the message of an error.
-    let findings = findings::all(block, seen);
-    if let Some(finding) = findings.iter().find(|finding| finding.line <= block.span.1) {
-        return Err(format!("{}; {}", finding.text, finding.next));
+    let masked_failures = masked_failures::all(block, seen);
+    if let Some(masked_failure) =
+        masked_failures.iter().find(|masked_failure| masked_failure.line <= block.span.1)
+    {
+        return Err(format!("{}; {}", masked_failure.text, masked_failure.next));
     }
     if !step.is_checked && console.steps.iter().any(runs_apt) {
         return Err("the output of apt changes with Debian's archive".to_owned());

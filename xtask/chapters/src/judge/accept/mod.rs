@@ -21,9 +21,9 @@ use regex::Regex;
 use self::quote::Frame;
 use self::volatile::Volatile;
 use super::compare::{self, has_failed, is_right, unchecked};
-use super::{Drift, client_errors, findings};
-use crate::document::marks::patterns::{self, Row};
-use crate::document::marks::steps;
+use super::{Drift, client_errors, masked_failures};
+use crate::document::directives::patterns::{self, Row};
+use crate::document::directives::steps;
 use crate::document::markup::NamedPrompt;
 use crate::document::pattern::json;
 use crate::document::{
@@ -325,9 +325,9 @@ pub(crate) fn contradiction(
             ));
         }
     }
-    let known = findings::of_run(old.0, old.1).len();
-    let finding = findings::of_run(new, further).into_iter().nth(known)?;
-    Some(format!("in a further run, {}", finding.text))
+    let known = masked_failures::of_run(old.0, old.1).len();
+    let masked_failure = masked_failures::of_run(new, further).into_iter().nth(known)?;
+    Some(format!("in a further run, {}", masked_failure.text))
 }
 
 /// The blocks that pass as they are, and whose new output is not written, each with the reason.

@@ -131,7 +131,7 @@ fn still_good(block: &Block, record: &BlockRecord, seen: Option<&Seen>) -> bool 
         let same = match &block.action {
             Action::Timeline { .. } => timeline::same,
             Action::Recording(_) => recording::same,
-            Action::Made { .. } | Action::Picture(_) => {
+            Action::Made { .. } | Action::Figure(_) => {
                 |then: &[String], now: &[String]| then == now
             }
             _ => topology::same,

@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
 use regex::Regex;
 
-use crate::document::marks::after_front_matter;
+use crate::document::directives::after_front_matter;
 use crate::document::markup::Part;
 use crate::document::{Chapter, ONLY_PLAIN, source};
 
@@ -133,7 +133,8 @@ mod tests {
 
     fn rendered(body: &str) -> String {
         let text = format!("---\ntitle: x\n---\n<!-- quorate: nodes = 1 -->\n{body}");
-        let page = crate::document::marks::read("a.md", &text, &|_| Ok(String::new())).unwrap();
+        let page =
+            crate::document::directives::read("a.md", &text, &|_| Ok(String::new())).unwrap();
         html(&with_places(&page), &|_| None).replace('\n', "")
     }
 

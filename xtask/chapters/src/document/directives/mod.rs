@@ -1,4 +1,4 @@
-//! Reads a page: a Markdown file whose marks stand in comments.
+//! Reads a page: a Markdown file whose directives stand in comments.
 
 mod chain;
 pub(crate) mod comments;
@@ -26,13 +26,14 @@ use super::markup::{self, Part, after_dollar, is_fence, is_remark, margin, start
 use super::source::Read;
 use super::syntax::{Command, Login};
 use super::{
-    Action, At, Block, Chapter, Finding, Header, Layout, Made, Making, Match, Mode, Need,
+    Action, At, Block, Chapter, Header, Layout, Made, Making, MaskedFailure, Match, Mode, Need,
     ONLY_PLAIN, Pattern, Place, Problem, Reader, Role, Rules, Source, Step, digest, header,
     retired, sequence,
 };
 
-/// Each mark with its words. Those from `topology` on, and the word `host`, need quorate's nodes.
-pub(crate) const MARKS: [(&str, &str); 16] = [
+/// Each directive with its words. Those from `topology` on, and the word `host`, need quorate's
+/// nodes.
+pub(crate) const DIRECTIVES: [(&str, &str); 16] = [
     (
         "run",
         "node exit eventually timeout match stderr capture bg prompt answers user into lenient \
@@ -147,12 +148,12 @@ pub(crate) fn read_as(
     Ok(Chapter { name, header, source, blocks, skipped, rules, settings_files, is_recorded: false })
 }
 
-/// The text of a header or a mark.
+/// The text of a header or a directive.
 pub(crate) fn own_text(comment: &Part) -> Option<String> {
     comment.text().trim_start_matches(' ').strip_prefix("quorate:").map(str::to_owned)
 }
 
-/// The header and the marks in the first file of a source, each with its text.
+/// The header and the directives in the first file of a source, each with its text.
 pub(crate) fn own_comments(source: &Source) -> Vec<(Part, String)> {
     let mut found = Vec::new();
     let mut line = after_front_matter(&source.lines);
@@ -168,12 +169,12 @@ pub(crate) fn own_comments(source: &Source) -> Vec<(Part, String)> {
     found
 }
 
-pub(crate) fn is_mark(text: &str) -> bool {
+pub(crate) fn is_directive(text: &str) -> bool {
     let (name, _) = name_and_words(text.trim_start());
-    MARKS.iter().any(|(mark, _)| *mark == name)
+    DIRECTIVES.iter().any(|(mark, _)| *mark == name)
 }
 
-/// Divides the text of a mark after its name. `file=PATH` is both the name and a word.
+/// Divides the text of a directive after its name. `file=PATH` is both the name and a word.
 pub(crate) fn name_and_words(text: &str) -> (&str, &str) {
     let (first, rest) = text.split_at(text.find(char::is_whitespace).unwrap_or(text.len()));
     match first.split_once('=') {
@@ -213,7 +214,7 @@ struct Page<'s> {
     problems: Vec<Problem>,
 }
 
-/// The words of a mark.
+/// The words of a directive.
 #[derive(Clone)]
 struct Words {
     at: At,
@@ -259,7 +260,7 @@ fn new_client(command: &str, is_implied: bool) -> Client {
     Client { command: command.to_owned(), session: None, is_implied, since: 0, stays_open: false }
 }
 
-/// Whether a mark asks for nothing that needs nodes.
+/// Whether a directive asks for nothing that needs nodes.
 fn needs_no_header(text: &str) -> bool {
     let (name, words) = name_and_words(text.trim_start());
     let is_listing = name == "file" && !words.split_whitespace().any(|it| it.starts_with("to="));
@@ -283,7 +284,7 @@ impl Page<'_> {
         if let Some(code) = Part::fence(lines, line) {
             self.code_line = Some(line);
             let code = code.declared_by(&self.header);
-            let read = self.unmarked(&code, &at);
+            let read = self.read_bare_code(&code, &at);
             self.problems.extend(read.err().unwrap_or_default());
             self.widen(first, line);
             return Ok(code.span.1);
@@ -306,7 +307,7 @@ impl Page<'_> {
                 }
             }
             let is_code = line < self.indented_end;
-            self.problems.extend(markup::foreign_mark(self.source, line).filter(|_| !is_code));
+            self.problems.extend(markup::foreign_directive(self.source, line).filter(|_| !is_code));
             return Ok(line);
         };
         if !comment.is_closed && (self.has_header() || comment.is_meant()) {
@@ -333,7 +334,8 @@ impl Page<'_> {
         Ok(last)
     }
 
-    /// Gives the block at `index` its mark in the line `start`, and the lines that belong to it.
+    /// Gives the block at `index` its directive in the line `start`, and the lines that belong to
+    /// it.
     fn widen(&mut self, index: usize, start: usize) {
         let lines = self.lines;
         let Some((earlier, [block, ..])) = self.blocks.split_at_mut_checked(index) else { return };
@@ -348,7 +350,7 @@ impl Page<'_> {
                 below.take_while(|line| text(line).starts_with('|')).count()
             }
             Action::File(_) if !block.hide && block.shown_at.is_none() => 1,
-            // The paragraph directly below the mark tells the event.
+            // The paragraph directly below the directive tells the event.
             Action::Event { .. } => {
                 let is_told = |line: &usize| {
                     comments::is_prose(text(line)) && Part::comment(lines, *line).is_none()
@@ -390,8 +392,8 @@ impl Page<'_> {
         has_steps
     }
 
-    /// Adds the mark `event`. After a reset, the new nodes get what the first ones got before the
-    /// page.
+    /// Adds the directive `event`. After a reset, the new nodes get what the first ones got before
+    /// the page.
     fn add_event(&mut self, words: Words, comment: &Part) -> Result<(), Vec<Problem>> {
         self.add(words, comment, None)?;
         if matches!(
@@ -407,7 +409,7 @@ impl Page<'_> {
         Ok(())
     }
 
-    fn unmarked(&mut self, code: &Part, at: &At) -> Result<(), Vec<Problem>> {
+    fn read_bare_code(&mut self, code: &Part, at: &At) -> Result<(), Vec<Problem>> {
         const CHOICE: &str = "mark it with `run`, or with `skip \"REASON\"`";
         let words = Words::parse("", "", at)?;
         let is_include =
@@ -430,7 +432,7 @@ impl Page<'_> {
                 None => self.skipped.push(code.skipped(self.source, "no title names its path")),
             }
         } else if !code.is_shell() {
-            if self.has_header() && code.needs_mark() {
+            if self.has_header() && code.needs_directive() {
                 return Err(one(
                     at,
                     format!("the block has commands, but is no shell block; {CHOICE}"),
@@ -465,12 +467,17 @@ impl Page<'_> {
         if code.is_closed { Ok(()) } else { Err(one(&at, "the code block is not closed")) }
     }
 
-    /// Reads a mark. Moves `last` to the end of its block.
+    /// Reads a directive. Moves `last` to the end of its block.
     fn mark(&mut self, text: &str, comment: &Part, last: &mut usize) -> Result<(), Vec<Problem>> {
         let (lines, at) = (self.lines, self.source.at(comment.span.0));
         let (name, rest) = name_and_words(text);
-        let Some((_, known)) = MARKS.iter().find(|(mark, _)| *mark == name) else {
-            return Err(vec![Problem::unknown(at, "mark", name, &MARKS.map(|(mark, _)| mark))]);
+        let Some((_, known)) = DIRECTIVES.iter().find(|(mark, _)| *mark == name) else {
+            return Err(vec![Problem::unknown(
+                at,
+                "mark",
+                name,
+                &DIRECTIVES.map(|(mark, _)| mark),
+            )]);
         };
         let words = |text: &str| Words::parse(text, known, &at);
         let first_line = rest.lines().next().unwrap_or_default();
@@ -586,7 +593,12 @@ impl Page<'_> {
         }
         if divider == Divider::Nothing {
             let nodes = self.nodes_of(&words);
-            page.findings.extend(places::ignored_comment(code, &steps, &self.header, &nodes));
+            page.masked_failures.extend(places::ignored_comment(
+                code,
+                &steps,
+                &self.header,
+                &nodes,
+            ));
         }
         if matches!(prompt, Prompt::Dollar) {
             self.note_root_commands(code, &steps);
@@ -676,13 +688,13 @@ impl Page<'_> {
             && !databases::ends_statement(&last.command)
         {
             let text = "the client does not run this statement, because it has no end".to_owned();
-            page.findings.push(Finding::new(last.line, text, "add a semicolon"));
+            page.masked_failures.push(MaskedFailure::new(last.line, text, "add a semicolon"));
         }
         page.client = Some(Client { session: words.take("session"), ..new_client(command, true) });
         self.add(words, code, Some((steps, page)))
     }
 
-    /// Adds a block with the mark `file=PATH`.
+    /// Adds a block with the directive `file=PATH`.
     fn add_project_file(&mut self, words: Words, code: &Part) -> Result<(), Vec<Problem>> {
         let Some(path) = words.values.get("file").cloned().flatten().filter(|it| !it.is_empty())
         else {
@@ -695,8 +707,8 @@ impl Page<'_> {
         self.add(words, &code, None)
     }
 
-    /// Adds a block with the mark `file`. If it shows how an editor opens that file, only the text
-    /// below that command is saved, and the other commands run.
+    /// Adds a block with the directive `file`. If it shows how an editor opens that file, only the
+    /// text below that command is saved, and the other commands run.
     fn add_file(&mut self, words: &Words, code: &Part) -> Result<(), Vec<Problem>> {
         let to = words.values.get("to").cloned().flatten().unwrap_or_default();
         let sections = editors::divide(code);
@@ -737,7 +749,7 @@ impl Page<'_> {
         Ok(())
     }
 
-    /// The nodes that a mark names.
+    /// The nodes that a directive names.
     fn nodes_of(&self, words: &Words) -> Vec<String> {
         match words.values.get("node").and_then(Option::as_deref) {
             Some("all") => self.header.names.clone(),
@@ -802,7 +814,7 @@ impl Page<'_> {
                 code_start: page.code_start.filter(|_| shares.is_empty()),
                 is_user_optional: page.user.is_none(),
                 user: page.user.clone().or(user),
-                findings: std::mem::take(&mut page.findings),
+                masked_failures: std::mem::take(&mut page.masked_failures),
                 ..page.clone()
             };
             let next = shares.first().map(|next| next.steps[0].line);

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use regex::Regex;
 
 use crate::document::markup::{NamedPrompt, Part};
-use crate::document::{Finding, Header, Role, Step};
+use crate::document::{Header, MaskedFailure, Role, Step};
 
 /// Some commands of a block that follow each other, and run in the same shells.
 #[derive(Debug, Default)]
@@ -77,13 +77,13 @@ pub(super) fn ignored_comment(
     steps: &[Step],
     header: &Header,
     nodes: &[String],
-) -> Option<Finding> {
+) -> Option<MaskedFailure> {
     let is_other = |named: &Vec<String>| named.iter().any(|it| !nodes.contains(it));
     let (line, named) =
         comments(code, steps, header, false).into_iter().find(|it| is_other(&it.1))?;
     let (named, nodes) = (named.join(", "), nodes.join(", "));
     let text = format!("the comment names {named}, but the commands run on {nodes}");
-    Some(Finding::new(line, text, "to divide the block at such comments, remove its `node=`"))
+    Some(MaskedFailure::new(line, text, "to divide the block at such comments, remove its `node=`"))
 }
 
 /// The comments between commands that name nodes, each with the index of its line. A sentence such

@@ -8,7 +8,7 @@ use super::*;
 use crate::judge::compare;
 use crate::record::{Seen, StepRecord};
 
-/// Reads `body` from line 2. `@WORDS@` is a mark, and `|` a line break.
+/// Reads `body` from line 2. `@WORDS@` is a directive, and `|` a line break.
 fn page(header: &str, body: &str) -> Result<Chapter, Vec<Problem>> {
     let earlier = |path: &str| match path {
         "up/a.md" => Ok(markdown("@nodes = ['db', 'web'], programs = ['x']@|```sh|first|```")),

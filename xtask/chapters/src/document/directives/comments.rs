@@ -20,7 +20,7 @@ pub(crate) fn signs(path: &str) -> [&'static str; 2] {
     if path.ends_with(".mdx") { ["{/* quorate:", "*/}"] } else { ["<!-- quorate:", "-->"] }
 }
 
-/// A text as the value of a word in a mark, without the signs that would end the value or the
+/// A text as the value of a word in a directive, without the signs that would end the value or the
 /// comment, or that a site generator would act on.
 pub(crate) fn quoted(text: &str) -> String {
     static TAG: LazyLock<Regex> = LazyLock::new(|| Regex::new("<([^<>]*)>").expect("a constant"));
@@ -132,11 +132,16 @@ pub(super) fn is_prose(line: &str) -> bool {
         && !line.starts_with("```")
 }
 
-/// Puts a mark before the code that starts at the line `first`. `has_inline_fences` says that the
-/// generator keeps a fence in the paragraph that it touches.
-pub(crate) fn before(source: &Source, first: usize, mark: &str, has_inline_fences: bool) -> Edit {
+/// Puts a directive before the code that starts at the line `first`. `has_inline_fences` says that
+/// the generator keeps a fence in the paragraph that it touches.
+pub(crate) fn before(
+    source: &Source,
+    first: usize,
+    directive: &str,
+    has_inline_fences: bool,
+) -> Edit {
     let [open, close] = signs(&source.at(first).file);
-    line_before(source, first, &format!("{open} {mark} {close}"), has_inline_fences)
+    line_before(source, first, &format!("{open} {directive} {close}"), has_inline_fences)
 }
 
 /// Like [`before`], for any line that starts with a comment.

@@ -6,30 +6,30 @@
 
 use super::{client_errors, compare};
 use crate::document::syntax::{self, Command};
-use crate::document::{Block, Finding, Step};
+use crate::document::{Block, MaskedFailure, Step};
 use crate::record::{Seen, Sign};
 
-/// The findings of a run, and those that the text alone gives.
-pub(crate) fn all(block: &Block, seen: &Seen) -> Vec<Finding> {
+/// The masked failures of a run, and those that the text alone gives.
+pub(crate) fn all(block: &Block, seen: &Seen) -> Vec<MaskedFailure> {
     let page = block.console().filter(|it| !it.is_lenient).map(|console| &console.page);
-    let mut findings = of_run(block, seen);
-    findings.extend(page.iter().flat_map(|page| page.findings.clone()));
-    findings
+    let mut masked_failures = of_run(block, seen);
+    masked_failures.extend(page.iter().flat_map(|page| page.masked_failures.clone()));
+    masked_failures
 }
 
-/// The findings that another attempt may not have. A lenient block has none.
-pub(crate) fn of_run(block: &Block, seen: &Seen) -> Vec<Finding> {
+/// The masked failures that another attempt may not have. A lenient block has none.
+pub(crate) fn of_run(block: &Block, seen: &Seen) -> Vec<MaskedFailure> {
     let Some(console) = block.console().filter(|it| !it.is_lenient) else { return Vec::new() };
-    let mut findings = seen.findings.clone();
-    findings.extend(client_errors::finding(block, seen));
+    let mut masked_failures = seen.masked_failures.clone();
+    masked_failures.extend(client_errors::masked_failure(block, seen));
     for (step, got) in console.steps.iter().zip(&seen.steps) {
         if let Some((at, line)) = compare::misindented(console, step, &got.lines).first() {
             let text = format!("the output has another indentation: `{}`", got.lines[*line]);
             let next = "correct the line, or let `accept` do that";
-            findings.push(Finding::new(step.line_of(*at), text, next));
+            masked_failures.push(MaskedFailure::new(step.line_of(*at), text, next));
         }
     }
-    findings
+    masked_failures
 }
 
 /// A command that has failed inside another one.
@@ -41,7 +41,12 @@ pub(crate) struct Failure {
 
 impl Failure {
     /// `None` if the text shows the failure.
-    pub(crate) fn finding(&self, step: &Step, node: &str, output: &[String]) -> Option<Finding> {
+    pub(crate) fn masked_failure(
+        &self,
+        step: &Step,
+        node: &str,
+        output: &[String],
+    ) -> Option<MaskedFailure> {
         let program = format!("{}: ", self.command.split(' ').next()?);
         let is_shown = step.is_checked
             && (step.expected.iter().any(|line| line.contains(&program))
@@ -53,8 +58,8 @@ impl Failure {
         let offset = step.command.lines().position(|line| line.contains(command));
         let text = format!("`{command}` has failed on {node} with exit code {}", self.code);
         let next = "correct the command; if it may fail, add `|| true`, or the word `lenient`";
-        let finding = Finding::new(step.line + offset.unwrap_or(0), text, next);
-        Some(Finding { output: output.to_vec(), ..finding })
+        let masked_failure = MaskedFailure::new(step.line + offset.unwrap_or(0), text, next);
+        Some(MaskedFailure { output: output.to_vec(), ..masked_failure })
     }
 }
 

@@ -20,7 +20,7 @@ pub(crate) enum Prompt<'p> {
 }
 
 impl<'p> Prompt<'p> {
-    /// The prompt of a block's first command. `own` is the word `prompt` of its mark.
+    /// The prompt of a block's first command. `own` is the word `prompt` of its directive.
     pub(crate) fn of(
         code: &Part,
         own: Option<&'p Regex>,

@@ -119,13 +119,13 @@ pub(super) fn inherit(keys: &mut toml::Table, own: toml::Table, page: &str) {
     }
 }
 
-/// The keys in the first comment of this program, unless it is a mark. Refuses old braces.
+/// The keys in the first comment of this program, unless it is a directive. Refuses old braces.
 pub(crate) fn keys_of(source: &Source) -> Result<Option<Keys>, Vec<Problem>> {
     if let Some(problem) = crate::document::braces::refusal(source) {
         return Err(vec![problem]);
     }
     let first = super::own_comments(source).into_iter().next();
-    let header = first.filter(|(comment, text)| comment.is_closed && !super::is_mark(text));
+    let header = first.filter(|(comment, text)| comment.is_closed && !super::is_directive(text));
     let Some((comment, keys)) = header else { return Ok(None) };
     let at = source.at(comment.span.0);
     Ok(Some((header::keys_of_page(&keys, &at)?, at)))

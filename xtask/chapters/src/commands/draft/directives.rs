@@ -1,5 +1,5 @@
-//! Chooses the mark of each block. Where the page does not state it, asks a question instead. The
-//! block then gets a `skip` with that question, so that only what is settled runs.
+//! Chooses the directive of each block. Where the page does not state it, asks a question instead.
+//! The block then gets a `skip` with that question, so that only what is settled runs.
 //!
 //! | The page has | The draft writes |
 //! |---|---|
@@ -24,7 +24,7 @@ use super::prose::{self, has_word, regex};
 use super::scan::{Code, Page};
 use super::site::Site;
 use crate::document::databases::{Database, ends_statement};
-use crate::document::marks::{comments, editors, sessions};
+use crate::document::directives::{comments, editors, sessions};
 use crate::document::markup::{self, FOR_CLIENTS, NamedPrompt};
 use crate::document::syntax::{self, Command};
 use crate::document::values::placeholders;
@@ -38,7 +38,7 @@ const MYSQL: &str = "into=mysql";
 #[derive(Clone, Debug, Default)]
 pub(super) struct Proposal {
     /// While a question holds the block, this is only a guess. The header still follows it.
-    pub(super) mark: Option<String>,
+    pub(super) directive: Option<String>,
     pub(super) question: Option<OpenQuestion>,
 }
 
@@ -46,15 +46,15 @@ pub(super) struct Proposal {
 #[derive(Clone, Debug)]
 pub(super) struct OpenQuestion {
     pub(super) text: String,
-    /// The marks, or keys of the header, that would answer it.
+    /// The directives, or keys of the header, that would answer it.
     pub(super) choices: Vec<String>,
     /// Whether the block must not run before the question is answered.
     holds_block: bool,
 }
 
 impl Proposal {
-    fn of(mark: String) -> Proposal {
-        Proposal { mark: Some(mark), question: None }
+    fn of(directive: String) -> Proposal {
+        Proposal { directive: Some(directive), question: None }
     }
 
     fn skip(reason: &str) -> Proposal {
@@ -85,12 +85,16 @@ impl Proposal {
         self.question.as_ref().is_some_and(|question| question.holds_block)
     }
 
-    /// The mark for the page. The reason of a held block keeps the guess, for the author to copy.
+    /// The directive for the page. The reason of a held block keeps the guess, for the author to
+    /// copy.
     pub(super) fn written(&self) -> Option<String> {
         let Some(question) = self.question.as_ref().filter(|question| question.holds_block) else {
-            return self.mark.clone();
+            return self.directive.clone();
         };
-        let guess = self.mark.as_ref().filter(|mark| *mark != "run" && !mark.starts_with("skip"));
+        let guess = self
+            .directive
+            .as_ref()
+            .filter(|directive| *directive != "run" && !directive.starts_with("skip"));
         let reason = match guess {
             Some(guess) => format!("{} ({guess})", question.text),
             None => question.text.clone(),
@@ -98,10 +102,10 @@ impl Proposal {
         Some(format!("skip {}", comments::quoted(&reason)))
     }
 
-    /// Keeps a block from running, although a check would run it without a mark.
+    /// Keeps a block from running, although a check would run it without a directive.
     fn stopping(mut self, code: &Code, reason: &str) -> Proposal {
-        if self.mark.is_none() && code.runs_unmarked() {
-            self.mark = Proposal::skip(reason).mark;
+        if self.directive.is_none() && code.runs_without_directive() {
+            self.directive = Proposal::skip(reason).directive;
         }
         self
     }
@@ -110,7 +114,7 @@ impl Proposal {
     /// that even a `skip` is rejected.
     pub(super) fn after_rejection(code: &Code, why: &str, was_held: bool) -> Proposal {
         let choices = vec!["run node=NAME".to_owned(), SKIP.to_owned()];
-        if code.runs_unmarked() || !was_held {
+        if code.runs_without_directive() || !was_held {
             Proposal::ask(why, choices).stopping(code, why)
         } else {
             Proposal::default().suggesting(why, choices)
@@ -119,32 +123,39 @@ impl Proposal {
 
     /// Whether a check runs the commands of the block.
     pub(super) fn runs(&self, code: &Code) -> bool {
-        self.mark.as_ref().map_or(code.part.is_shell(), |mark| mark.starts_with("run"))
+        self.directive
+            .as_ref()
+            .map_or(code.part.is_shell(), |directive| directive.starts_with("run"))
     }
 }
 
 /// Whether a page has anything that a reader would run.
-pub(super) fn has_commands(page: &Page<'_>, marks: &[Proposal]) -> bool {
-    let mut blocks = page.codes.iter().zip(marks);
-    blocks.any(|(code, mark)| {
+pub(super) fn has_commands(page: &Page<'_>, directives: &[Proposal]) -> bool {
+    let mut blocks = page.codes.iter().zip(directives);
+    blocks.any(|(code, directive)| {
         code.commands.is_some()
-            || code.has_mark
-            || mark.mark.as_ref().is_some_and(|mark| mark.starts_with("run"))
+            || code.has_directive
+            || directive.directive.as_ref().is_some_and(|directive| directive.starts_with("run"))
     })
 }
 
-/// The commands that run with these marks, including those that start a client.
-pub(super) fn commands(page: &Page<'_>, marks: &[Proposal]) -> Vec<String> {
+/// The commands that run with these directives, including those that start a client.
+pub(super) fn commands(page: &Page<'_>, directives: &[Proposal]) -> Vec<String> {
     let mut commands = Vec::new();
-    for (code, proposal) in page.codes.iter().zip(marks).filter(|(code, mark)| mark.runs(code)) {
+    for (code, proposal) in
+        page.codes.iter().zip(directives).filter(|(code, directive)| directive.runs(code))
+    {
         commands.extend(code.steps().iter().map(|step| step.command.clone()));
-        commands.extend(proposal.mark.as_deref().and_then(client_in));
+        commands.extend(proposal.directive.as_deref().and_then(client_in));
     }
     commands
 }
 
-pub(super) fn client_in(mark: &str) -> Option<String> {
-    attributes::split(mark)?.iter().find_map(|word| word.strip_prefix("into=")).map(str::to_owned)
+pub(super) fn client_in(directive: &str) -> Option<String> {
+    attributes::split(directive)?
+        .iter()
+        .find_map(|word| word.strip_prefix("into="))
+        .map(str::to_owned)
 }
 
 /// The proposal for each block.
@@ -180,18 +191,19 @@ pub(super) fn of(page: &Page<'_>, machines: &Machines, site: &Site) -> Vec<Propo
         };
 
         let proposal = author.with_placeholders(code, proposal);
-        let proposal = if code.has_mark { proposal } else { author.with_variables(code, proposal) };
+        let proposal =
+            if code.has_directive { proposal } else { author.with_variables(code, proposal) };
 
         // No later block can continue the session of a client that does not start.
         if let Some(session) = code.session.as_ref().filter(|_| proposal.is_held()) {
             author.clients.retain(|prompt, command| *prompt != session.prompt || command.is_some());
         }
 
-        lacks_output = !code.has_mark
+        lacks_output = !code.has_directive
             && proposal.runs(code)
             && !code.has_expectation
             && code.all_steps().first().is_some_and(|step| !step.is_checked);
-        proposals.push(if code.has_mark { Proposal::default() } else { proposal });
+        proposals.push(if code.has_directive { Proposal::default() } else { proposal });
     }
     share_sessions(page, &mut proposals);
     proposals
@@ -301,12 +313,12 @@ impl Author<'_> {
         }
     }
 
-    /// Adds the node to a mark. On a page with several nodes, the text must have named it.
-    fn placed(&self, mark: &str, words: &[String]) -> Proposal {
+    /// Adds the node to a directive. On a page with several nodes, the text must have named it.
+    fn placed(&self, directive: &str, words: &[String]) -> Proposal {
         let names = &self.machines.names;
         let with_node = |node: Option<String>| {
             let node = node.map(|node| format!("node={node}"));
-            let all = [mark.to_owned()].into_iter().chain(node).chain(words.iter().cloned());
+            let all = [directive.to_owned()].into_iter().chain(node).chain(words.iter().cloned());
             Vec::from_iter(all).join(" ")
         };
         match &self.place {
@@ -322,9 +334,9 @@ impl Author<'_> {
     }
 
     fn file(&self, destination: &Destination, may_be_output: bool) -> Proposal {
-        match destination.mark() {
-            Some(mark) if destination.has_host => return Proposal::of(mark),
-            Some(mark) => return self.placed(&mark, &[]),
+        match destination.directive() {
+            Some(directive) if destination.has_host => return Proposal::of(directive),
+            Some(directive) => return self.placed(&directive, &[]),
             None => {}
         }
 
@@ -403,13 +415,13 @@ impl Author<'_> {
         }
 
         let mut proposal = self.placed_commands(code, steps, &words);
-        let mark = proposal.mark.clone().unwrap_or_default();
-        if mark == "run" && code.part.is_shell() {
-            proposal.mark = None;
+        let directive = proposal.directive.clone().unwrap_or_default();
+        if directive == "run" && code.part.is_shell() {
+            proposal.directive = None;
         }
 
         if steps.iter().any(asks_for_password) {
-            let choices = vec![format!("{mark} answers=FIRST,SECOND"), SKIP.to_owned()];
+            let choices = vec![format!("{directive} answers=FIRST,SECOND"), SKIP.to_owned()];
             proposal = proposal.asking("what does a reader type at its prompts?", choices);
         }
 
@@ -417,7 +429,7 @@ impl Author<'_> {
         let follows_server =
             std::mem::replace(&mut self.has_new_server, server.is_some() || starts_job);
         if follows_server && !self.has_new_server {
-            let choices = vec![format!("{mark} eventually")];
+            let choices = vec![format!("{directive} eventually")];
             proposal = proposal.asking("must this block wait for the server?", choices);
         }
         self.with_doubts(code, steps, proposal)
@@ -449,9 +461,9 @@ impl Author<'_> {
 
     /// Holds a block that would send a placeholder without a value to a node.
     fn with_placeholders(&self, code: &Code, mut proposal: Proposal) -> Proposal {
-        let mark = proposal.mark.as_deref().unwrap_or_default();
+        let directive = proposal.directive.as_deref().unwrap_or_default();
         let mut texts = Vec::new();
-        if mark.starts_with("file") || client_in(mark).is_some() {
+        if directive.starts_with("file") || client_in(directive).is_some() {
             texts.push(code.part.frame.body.join("\n"));
         } else if proposal.runs(code) {
             texts.extend(code.all_steps().iter().map(|step| step.command.clone()));
@@ -535,26 +547,32 @@ impl Author<'_> {
 }
 
 /// Lets the blocks for one client on one node share a session. A restart of a server ends it.
-fn share_sessions(page: &Page<'_>, marks: &mut [Proposal]) {
+fn share_sessions(page: &Page<'_>, directives: &mut [Proposal]) {
     let mut sessions: BTreeMap<(usize, String), Vec<usize>> = BTreeMap::new();
     let mut number = 1;
-    for (index, (code, mark)) in page.codes.iter().zip(&*marks).enumerate() {
+    for (index, (code, directive)) in page.codes.iter().zip(&*directives).enumerate() {
         let restarts = code.steps().iter().any(|it| has_word(&it.command, "restart stop"));
         number += usize::from(restarts && sessions.keys().any(|(used, _)| *used == number));
 
-        let Some(mark) = mark.mark.as_ref().filter(|_| code.session.is_none()) else { continue };
-        let Some(database) = client_in(mark).and_then(|it| Database::of(&it)) else { continue };
+        let Some(directive) = directive.directive.as_ref().filter(|_| code.session.is_none())
+        else {
+            continue;
+        };
+        let Some(database) = client_in(directive).and_then(|it| Database::of(&it)) else {
+            continue;
+        };
         let last = sessions::statements(&code.part).last();
         let is_whole = last.is_some_and(|it| !database.needs_semicolon || ends_statement(it));
-        if is_whole && !mark.contains("node=all") && !mark.contains(',') {
-            sessions.entry((number, mark.clone())).or_default().push(index);
+        if is_whole && !directive.contains("node=all") && !directive.contains(',') {
+            sessions.entry((number, directive.clone())).or_default().push(index);
         }
     }
 
-    for ((number, mark), blocks) in sessions.into_iter().filter(|(_, blocks)| blocks.len() > 1) {
+    for ((number, directive), blocks) in sessions.into_iter().filter(|(_, blocks)| blocks.len() > 1)
+    {
         let name = if number == 1 { String::new() } else { format!("={number}") };
         for index in blocks {
-            marks[index].mark = Some(format!("{mark} session{name}"));
+            directives[index].directive = Some(format!("{directive} session{name}"));
         }
     }
 }

@@ -120,7 +120,7 @@ pub(crate) fn svg(lines: &[String], caption: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::document::{Picture, PictureNode};
+    use crate::document::{Figure, FigureNode};
     use lab::NodeState;
     use lab::engine::State;
 
@@ -139,8 +139,7 @@ mod tests {
     #[test]
     fn arrow_is_cut_if_a_node_is_off_or_a_link_is_cut() {
         let body = strings(&["a: <front>", "a -> b -> c", "", "a -> d", "$ role"]);
-        let (picture, mistakes) =
-            Picture::parse(&body, "x".into(), &strings(&["a", "b", "c", "d"]));
+        let (figure, mistakes) = Figure::parse(&body, "x".into(), &strings(&["a", "b", "c", "d"]));
         assert_eq!(mistakes, []);
         let nodes = [
             node("a", State::Running, &[]),
@@ -148,12 +147,12 @@ mod tests {
             node("c", State::Running, &["b"]),
             node("d", State::Exited, &[]),
         ];
-        let nodes = nodes.map(|state| PictureNode {
+        let nodes = nodes.map(|state| FigureNode {
             word: Some(state.name.clone()),
             answer: if state.name == "b" { "the leader".into() } else { String::new() },
             state,
         });
-        let lines = picture.describe(&nodes);
+        let lines = figure.describe(&nodes);
         let expected = [
             "node a running <front>",
             "node b running the leader",
@@ -172,7 +171,7 @@ mod tests {
     #[test]
     fn mistakes_are_reported_with_their_line() {
         let body = strings(&["wbe: server", "web -> web", "web", "$ a", "$ b"]);
-        let (_, mistakes) = Picture::parse(&body, String::new(), &strings(&["web"]));
+        let (_, mistakes) = Figure::parse(&body, String::new(), &strings(&["web"]));
         assert_eq!(mistakes.iter().map(|(line, _)| *line).collect::<Vec<_>>(), [0, 1, 2, 4]);
         assert_eq!(mistakes[0].1, "no node `wbe`: the chapter has web");
     }
