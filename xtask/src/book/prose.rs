@@ -7,7 +7,8 @@
 use pulldown_cmark::{Event, Parser};
 
 use super::verbs::{HELP, Named, Verbs, unknown};
-use chapters::document::block::{Action, Chapter};
+use chapters::document::Chapter;
+use chapters::document::block::Action;
 use chapters::document::problem::{At, Problem};
 use lab::project::AGENT;
 

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use super::select;
-use crate::document::block::Skipped;
+use crate::document::markup::Skipped;
 use crate::document::{Action, At, printable};
 use crate::project::{Project, provenance};
 

@@ -4,14 +4,14 @@ use std::sync::LazyLock;
 
 use regex::Regex;
 
-use super::{Chapter, Console, Problem, Role, markup, retired};
+use super::{Chapter, Console, Problem, Role, markup, migration};
 use lab::surroundings::Hint;
 
 /// These are only warnings, because a chapter with such a command can be right.
 pub(crate) fn of(chapter: &Chapter) -> Vec<Problem> {
     let mut found = curly_quotes(chapter);
     found.extend(output_in_comment(chapter));
-    if let Some(first) = retired::comment_edits(&chapter.source, false).into_iter().next() {
+    if let Some(first) = migration::comment_edits(&chapter.source, false).into_iter().next() {
         let text = format!("the comments have words of version 0.10; run `{} convert`", Hint::Book);
         found.push(Problem::new(first.at, text));
     }

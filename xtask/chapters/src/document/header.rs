@@ -511,6 +511,10 @@ pub(super) fn parse_duration(text: &str) -> Result<Duration, String> {
     if is_short { Ok(duration) } else { Err("expected at most one year".into()) }
 }
 
+/// What a page without a header lacks.
+pub(crate) const NO_HEADER: &str = "the page has no header; add `<!-- quorate: nodes = 1 -->` \
+    before its first mark and shell block, or let `draft` propose the comments";
+
 #[cfg(test)]
 mod tests {
     use super::*;

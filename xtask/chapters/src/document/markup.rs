@@ -5,10 +5,10 @@ use std::sync::LazyLock;
 
 use regex::Regex;
 
-use super::block::Skipped;
 use super::header::FenceKind;
+use super::problem::At;
 use super::syntax::Command;
-use super::{Frame, Header, Problem, Source};
+use super::{Header, Problem, Source};
 
 /// The start and the end of a comment, in HTML, MDX and Liquid.
 const COMMENTS: [(&str, &str); 4] =
@@ -299,8 +299,7 @@ impl Part {
         let text = text.trim_start_matches(|c: char| !c.is_alphabetic());
         let (name, rest) = text.split_at(text.find([' ', '\t', '\n', ':']).unwrap_or(text.len()));
         let (name, rest) = (name.trim_end_matches("-book"), rest.trim());
-        let is_directive =
-            |word| super::directives::DIRECTIVES.iter().any(|(mark, _)| *mark == word);
+        let is_directive = |word| super::notation::DIRECTIVES.iter().any(|(mark, _)| *mark == word);
         strsim::damerau_levenshtein(name, "quorate") <= 1
             && (rest.starts_with(':')
                 || rest.contains('=')
@@ -534,4 +533,32 @@ pub(crate) fn foreign_directive(source: &Source, line: usize) -> Option<Problem>
     let text =
         "this sort of comment is not read; write a header or a mark as `<!-- quorate: … -->`";
     is_foreign.then(|| Problem::new(source.at(line), text))
+}
+
+/// Commands that a reader would run, but a check does not.
+#[derive(Clone, Debug)]
+pub(crate) struct Skipped {
+    pub(crate) at: At,
+    /// The first of them.
+    pub(crate) command: String,
+    pub(crate) why: &'static str,
+}
+
+/// The fence of a block, and the text inside it.
+#[derive(Clone, Debug)]
+pub(crate) struct Frame {
+    /// The text before the opening fence. In a list, this is the indentation or the item's marker.
+    pub prefix: String,
+    /// The backticks or tildes of the opening fence.
+    pub(crate) mark: String,
+    /// The lines between the fences, without the block's indentation.
+    pub body: Vec<String>,
+}
+
+impl Frame {
+    /// Indents a line as far as the block. An empty line stays empty.
+    pub(crate) fn indented(&self, line: &str) -> String {
+        let margin = self.prefix.replace(|c| !matches!(c, '>' | '\t'), " ");
+        if line.is_empty() { margin.trim_end().to_owned() } else { margin + line }
+    }
 }

@@ -3,15 +3,21 @@
 pub(crate) mod attributes;
 pub mod block;
 pub(crate) mod braces;
+mod chapter;
 pub(crate) mod colour;
+pub(crate) mod console;
 pub(crate) mod databases;
+mod digests;
 pub mod directives;
 pub(crate) mod doubts;
 pub(crate) mod edit;
 mod figures;
 pub mod header;
 pub(crate) mod markup;
+mod masked_failure;
+pub(crate) mod migration;
 pub(crate) mod node_values;
+pub(crate) mod notation;
 pub(crate) mod pattern;
 pub mod problem;
 pub(crate) mod redact;
@@ -19,48 +25,38 @@ pub(crate) mod retired;
 pub(crate) mod sequence;
 pub(crate) mod settings;
 pub mod source;
+pub(crate) mod step;
 pub(crate) mod syntax;
 #[cfg(test)]
 pub(crate) mod tests;
 pub(crate) mod values;
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use sha2::{Digest, Sha256};
-
-pub use self::block::{Action, Block, Chapter, Console, Mode, Place, Step};
-pub(crate) use self::block::{Capture, Frame, Layout, MaskedFailure, Role, Shown};
-use self::block::{InPage, Saving, Stderr};
+use self::block::Saving;
+pub(crate) use self::block::Shown;
+pub use self::block::{Action, Block, Place};
+pub use self::chapter::Chapter;
+pub(crate) use self::chapter::duplicate_ids;
+pub(crate) use self::console::Capture;
+pub use self::console::{Console, Mode};
+use self::console::{InPage, Stderr};
+pub(crate) use self::digests::{digest, sum};
 pub(crate) use self::edit::Edit;
 pub(crate) use self::figures::FigureNode;
 pub use self::figures::{Clip, Figure, Made};
 pub(crate) use self::header::{Header, Making, Need};
+pub(crate) use self::markup::Frame;
+pub(crate) use self::masked_failure::MaskedFailure;
 pub(crate) use self::pattern::{Match, Op, Pattern};
 pub(crate) use self::problem::{At, Problem, printable};
 pub(crate) use self::redact::Rules;
 pub(crate) use self::source::Source;
+pub use self::step::Step;
+pub(crate) use self::step::{Layout, Role};
 
 /// The width and the height of the terminal for `tty` without a size.
 const TERMINAL: (u16, u16) = (80, 24);
-
-/// The end of a line that only plain Markdown shows. [`crate::render::plain`] writes such lines.
-pub(crate) const ONLY_PLAIN: &str = " <!-- plain -->";
-
-/// Reports block IDs that occur more than once in the book. Each ID must identify the recorded
-/// output of a single block.
-pub(crate) fn duplicate_ids(chapters: &[Chapter]) -> Vec<Problem> {
-    let mut seen: BTreeMap<&str, &At> = BTreeMap::new();
-    let mut problems = Vec::new();
-    for block in chapters.iter().flat_map(Chapter::own_blocks) {
-        let Some(id) = block.id.as_deref() else { continue };
-        if let Some(before) = seen.insert(id, &block.at) {
-            let text = format!("duplicate id `{id}`, first at {before}");
-            problems.push(Problem::new(block.at.clone(), text));
-        }
-    }
-    problems
-}
 
 /// Turns the words of a directive into a block, and collects every mistake in them.
 struct Reader<'a> {
@@ -509,14 +505,4 @@ fn range(text: &str) -> Option<(usize, usize)> {
     let (first, last) = text.split_once("..")?;
     let (first, last) = (first.parse().ok()?, last.parse().ok()?);
     (first >= 1 && first <= last).then_some((first, last))
-}
-
-/// The SHA-256 of these lines in hex. A newline is appended to each line before hashing.
-pub(crate) fn digest(lines: &[String]) -> String {
-    sum(lines.iter().flat_map(|line| [line.as_str(), "\n"]).collect::<String>().as_bytes())
-}
-
-/// SHA-256 in hex, as `sha256sum` prints it.
-pub(crate) fn sum(bytes: &[u8]) -> String {
-    hex::encode(Sha256::digest(bytes))
 }

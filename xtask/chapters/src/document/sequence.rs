@@ -73,7 +73,7 @@ impl Sequence<'_> {
         let at = &block.at.clone();
         let is_listing = matches!(&block.action, Action::File(shown) if shown.to.is_none());
         if self.header.making == Making::Nothing && !block.action.is_idle() && !is_listing {
-            self.wrong(at, super::directives::NO_HEADER);
+            self.wrong(at, super::header::NO_HEADER);
         }
         if self.header.making == Making::Page
             && matches!(block.place, Place::Nodes(_) | Place::All)

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use super::directives::{self, DIRECTIVES};
+use super::directives;
+use super::notation::DIRECTIVES;
 use super::{Action, Chapter, Made, Mode, Place, Problem, header};
-use crate::document::{self};
 use lab::paths;
 
 /// Reads a recorded chapter on three nodes with an agent. `text` starts at line 2.
@@ -157,7 +157,7 @@ fn shown_values_count_only_where_no_pattern_covers_them() {
 #[test]
 fn an_id_is_unique_in_the_book() {
     let one = chapter("@run id=a\n```console\n$ ls\n```\n").expect("good");
-    let problems = document::duplicate_ids(&[one.clone(), one]);
+    let problems = super::duplicate_ids(&[one.clone(), one]);
     assert_eq!(problems[0].to_string(), "c.md:3: duplicate id `a`, first at c.md:3");
 }
 

@@ -8,7 +8,7 @@ use anyhow::Context as _;
 
 use super::page_files::PageFile;
 use super::{Project, examples, inputs, records};
-use crate::document::directives::NO_HEADER;
+use crate::document::header::NO_HEADER;
 use crate::document::markup::Part;
 use crate::document::{self, Chapter, Making, Problem, Source, directives, problem, source};
 

@@ -4,7 +4,8 @@
 use super::chapter::{self, Sources};
 use super::checked;
 use crate::document::markup::margin;
-use crate::document::{Block, Chapter, Edit, Frame, ONLY_PLAIN, edit};
+use crate::document::notation::ONLY_PLAIN;
+use crate::document::{Block, Chapter, Edit, Frame, edit};
 
 /// How many lines around a line may help to find it again.
 const CONTEXT_MAX: usize = 40;

@@ -7,9 +7,9 @@ use super::chapter::{place, sentence};
 use super::{figure, tables, timeline, topology};
 use crate::document::directives::{includes, patterns};
 use crate::document::markup::{is_fence, margin};
+use crate::document::notation::ONLY_PLAIN;
 use crate::document::{
-    Action, At, Block, Chapter, Clip, Edit, Layout, Made, Mode, ONLY_PLAIN, Place, Problem, Shown,
-    edit, source,
+    Action, At, Block, Chapter, Clip, Edit, Layout, Made, Mode, Place, Problem, Shown, edit, source,
 };
 use crate::judge::{Drift, accept, compare};
 use crate::project::{Project, documents, examples, inputs, records};

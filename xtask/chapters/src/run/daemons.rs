@@ -18,8 +18,7 @@ use lab::engine::State;
 /// On a node with systemd, the shells of the blocks run below this copy of the reaper.
 const REAPER_PATH: &str = "/usr/lib/quorate-book-reaper";
 
-/// Shell text that prints the state of the node after a command, as a mark. It starts no
-/// process.
+/// Shell text that prints the state of the node after a command, as a mark. It starts no process.
 pub(super) const REPORT: &str = "{ IFS=' ' read -r __time __rest </proc/uptime && \
     IFS=' ' read -r __rest __rest __rest __rest __pid </proc/loadavg && \
     IFS=' ' read -r __rest __rest __rest __rest __rest __session __rest </proc/$$/stat && \

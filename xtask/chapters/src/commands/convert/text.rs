@@ -6,12 +6,13 @@ use std::sync::LazyLock;
 use anyhow::{Context as _, ensure};
 use regex::Regex;
 
-use crate::document::attributes;
-use crate::document::directives::{self, relative};
+use crate::document::directives::{comments, relative};
 use crate::document::markup::{Part, is_fence};
+use crate::document::notation::ONLY_PLAIN;
 use crate::document::source::{Read, beside};
 use crate::document::syntax::Command;
-use crate::document::{At, ONLY_PLAIN, Source, braces, digest};
+use crate::document::{At, Source, braces, digest};
+use crate::document::{attributes, notation};
 use crate::project::examples;
 use crate::record::ChapterRecord;
 use lab::project::CHAPTER_HEADER;
@@ -131,9 +132,7 @@ impl Old {
 
     /// Whether it has directives in comments, which no chapter had.
     pub(super) fn has_directives(&self) -> bool {
-        directives::own_comments(&self.source)
-            .iter()
-            .any(|(_, text)| directives::is_directive(text))
+        comments::own_comments(&self.source).iter().any(|(_, text)| notation::is_directive(text))
     }
 
     pub(super) fn header(&self) -> Option<toml::Table> {
@@ -141,7 +140,7 @@ impl Old {
         let keys = first.strip_circumfix(CHAPTER_HEADER, "-->")?;
         crate::document::header::keys_of_page(keys, &self.source.at(0))
             .ok()
-            .filter(|_| !directives::is_directive(keys))
+            .filter(|_| !notation::is_directive(keys))
     }
 
     /// The name of its record. A chapter that began with an example had the example's.

@@ -6,7 +6,7 @@ use anyhow::{Context as _, ensure};
 
 use super::Texts;
 use crate::document::directives::shared;
-use crate::document::{Chapter, edit, problem, retired};
+use crate::document::{Chapter, edit, migration, problem};
 use crate::project::{Page, Project, documents, examples, inputs, records};
 use crate::record::{self, ChapterRecord, FileRecord};
 use crate::render::plain;
@@ -19,8 +19,8 @@ pub(super) fn convert(project: &Project) -> anyhow::Result<usize> {
 
     let mut texts = Texts::new();
     for Page { chapter, .. } in &pages {
-        let mut edits = retired::comment_edits(&chapter.source, has_lenient);
-        edits.extend(retired::block_edits(chapter));
+        let mut edits = migration::comment_edits(&chapter.source, has_lenient);
+        edits.extend(migration::block_edits(chapter));
         texts.extend(edit::texts(&edits, &|path| project.read(path))?);
     }
     let changed_pages = texts.len();
@@ -28,9 +28,9 @@ pub(super) fn convert(project: &Project) -> anyhow::Result<usize> {
     for path in BTreeSet::from_iter(pages.iter().flat_map(|page| &page.chapter.settings_files)) {
         let old = project.read(path)?;
         let new = if path.ends_with(shared::FILE) {
-            retired::rewrite_keys(&old, has_lenient)
+            migration::rewrite_keys(&old, has_lenient)
         } else if let Some((before, own, after)) = super::own_table(&old) {
-            [before, &retired::rewrite_keys(own, has_lenient), after].concat()
+            [before, &migration::rewrite_keys(own, has_lenient), after].concat()
         } else {
             continue;
         };

@@ -26,6 +26,7 @@ use super::site::Site;
 use crate::document::databases::{Database, ends_statement};
 use crate::document::directives::{comments, editors, sessions};
 use crate::document::markup::{self, FOR_CLIENTS, NamedPrompt};
+use crate::document::step;
 use crate::document::syntax::{self, Command};
 use crate::document::values::placeholders;
 use crate::document::{Role, Step, attributes};
@@ -402,7 +403,7 @@ impl Author<'_> {
         let mut words = Vec::from_iter(code.prompt.map(|prompt| format!("prompt='{prompt}'")));
         if let Some(session) = &code.session {
             words.push(format!("prompt='{}'", session.prompt));
-            if sessions::is_left_open(steps) {
+            if step::is_left_open(steps) {
                 self.clients.insert(session.prompt.clone(), None);
             } else {
                 self.clients.remove(&session.prompt);

@@ -7,12 +7,11 @@ use regex::Regex;
 use super::clients::Session;
 use super::own_programs::OwnPrograms;
 use super::{files, prose, shape};
+use crate::document::directives::comments::{self, after_front_matter, own_text};
 use crate::document::directives::steps::{self, Prompt};
-use crate::document::directives::{
-    after_front_matter, comments, is_directive, name_and_words, own_text,
-};
 use crate::document::header::FenceKind;
 use crate::document::markup::{self, Part, margin};
+use crate::document::notation::{is_directive, name_and_words};
 use crate::document::{Header, Role, Source, Step};
 
 /// What a draft needs to know of a page.

@@ -2,11 +2,13 @@
 
 use std::ops::Range;
 
-use super::NO_HEADER;
-use super::shared::Shared;
+use super::comments;
+use super::shared::{Shared, inherit};
+use crate::document::header::NO_HEADER;
 use crate::document::markup::Part;
+use crate::document::notation;
 use crate::document::source::{self, Read};
-use crate::document::{At, Header, Problem, Rules, Source, header, retired};
+use crate::document::{At, Header, Problem, Rules, Source, header};
 
 /// The most pages that may run before one.
 const EARLIER_MAX: usize = 16;
@@ -92,40 +94,13 @@ pub(crate) fn relative(page: &str, other: &str) -> String {
     "../".repeat(directory.len() - common) + &other[common..].join("/")
 }
 
-/// Adds the keys of a page to those of the pages before it. Its files start beside `page`.
-pub(super) fn inherit(keys: &mut toml::Table, own: toml::Table, page: &str) {
-    for (key, mut value) in retired::current_keys(&own) {
-        for item in value.as_array_mut().into_iter().flatten() {
-            let is_file = |name: &&str| key == "programs" || name.ends_with(".deb");
-            if let Some(name) = item.as_str().filter(is_file).filter(|_| page.contains('/')) {
-                *item = source::beside(page, name).into();
-            }
-        }
-        if key == "directory"
-            && let Some(path) = value.as_str().filter(|path| !path.is_empty())
-            && let Some((start, _)) = page.rsplit_once('/')
-        {
-            // The path stays as it is written, because dots at its end have a meaning.
-            value = format!("{start}/{path}").into();
-        }
-        match (keys.get_mut(&key), value) {
-            (Some(toml::Value::Array(all)), toml::Value::Array(more)) if key != "nodes" => {
-                all.retain(|item| !more.contains(item));
-                all.extend(more);
-            }
-            (Some(toml::Value::Table(all)), toml::Value::Table(more)) => all.extend(more),
-            (_, value) => drop(keys.insert(key, value)),
-        }
-    }
-}
-
 /// The keys in the first comment of this program, unless it is a directive. Refuses old braces.
 pub(crate) fn keys_of(source: &Source) -> Result<Option<Keys>, Vec<Problem>> {
     if let Some(problem) = crate::document::braces::refusal(source) {
         return Err(vec![problem]);
     }
-    let first = super::own_comments(source).into_iter().next();
-    let header = first.filter(|(comment, text)| comment.is_closed && !super::is_directive(text));
+    let first = comments::own_comments(source).into_iter().next();
+    let header = first.filter(|(comment, text)| comment.is_closed && !notation::is_directive(text));
     let Some((comment, keys)) = header else { return Ok(None) };
     let at = source.at(comment.span.0);
     Ok(Some((header::keys_of_page(&keys, &at)?, at)))

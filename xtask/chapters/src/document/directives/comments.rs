@@ -275,6 +275,34 @@ impl Expectation {
     }
 }
 
+/// The text of a header or a directive.
+pub(crate) fn own_text(comment: &Part) -> Option<String> {
+    comment.text().trim_start_matches(' ').strip_prefix("quorate:").map(str::to_owned)
+}
+
+/// The header and the directives in the first file of a source, each with its text.
+pub(crate) fn own_comments(source: &Source) -> Vec<(Part, String)> {
+    let mut found = Vec::new();
+    let mut line = after_front_matter(&source.lines);
+    while line < source.lines.len() && source.at(line).file == source.at(0).file {
+        if let Some(code) = Part::fence(&source.lines, line) {
+            line = code.span.1;
+        } else if let Some((comment, is_alone)) = Part::comment(&source.lines, line) {
+            line = comment.span.1;
+            found.extend(own_text(&comment).filter(|_| is_alone).map(|text| (comment, text)));
+        }
+        line += 1;
+    }
+    found
+}
+
+pub(crate) fn after_front_matter(lines: &[String]) -> usize {
+    let Some(first) = lines.first().filter(|it| matches!(it.trim_end(), "---" | "+++")) else {
+        return 0;
+    };
+    lines[1..].iter().position(|line| line.trim_end() == first.trim_end()).map_or(0, |at| at + 2)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

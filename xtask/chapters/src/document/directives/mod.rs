@@ -15,57 +15,27 @@ mod tests;
 use regex::Regex;
 
 pub(crate) use self::chain::{keys_of, relative};
+use self::comments::{after_front_matter, own_text};
 use self::editors::{Opened, Section};
 use self::places::{Divider, Share};
 use self::steps::Prompt;
 use super::attributes;
-use super::block::{Client, Failure, InPage, Skipped};
+use super::console::{Client, Failure, InPage};
 use super::databases::{self, Database};
-use super::header::FenceKind;
+use super::header::{FenceKind, NO_HEADER};
+use super::markup::Skipped;
 use super::markup::{self, Part, after_dollar, is_fence, is_remark, margin, starts_commands};
+use super::notation::{DIRECTIVES, ONLY_PLAIN, name_and_words};
 use super::source::Read;
 use super::syntax::{Command, Login};
 use super::{
     Action, At, Block, Chapter, Header, Layout, Made, Making, MaskedFailure, Match, Mode, Need,
-    ONLY_PLAIN, Pattern, Place, Problem, Reader, Role, Rules, Source, Step, digest, header,
-    retired, sequence,
+    Pattern, Place, Problem, Reader, Role, Rules, Source, Step, digest, header, retired, sequence,
 };
-
-/// Each directive with its words. Those from `topology` on, and the word `host`, need quorate's
-/// nodes.
-pub(crate) const DIRECTIVES: [(&str, &str); 16] = [
-    (
-        "run",
-        "node exit eventually timeout match stderr capture bg prompt answers user into lenient \
-         session tty id hide host",
-    ),
-    ("output", "match"),
-    ("expect", "match"),
-    ("file", "file to node mode user append replace lines hide id"),
-    ("picture", "node caption id"),
-    ("provenance", ""),
-    ("skip", "reason id"),
-    (
-        "setup",
-        "node exit eventually timeout match stderr capture bg answers user lenient tty id host",
-    ),
-    ("event", "event"),
-    ("stop", "stop signal exit timeout match node capture lenient id hide"),
-    ("topology", "node caption id"),
-    ("timeline", "node caption id"),
-    ("recording", "from to of caption id"),
-    ("commands", "node caption id"),
-    ("schema", "schema node caption id"),
-    ("graph", "graph node caption id"),
-];
 
 const NO_SHELL_BLOCK: &str = "it is no fenced shell block";
 
 const INCLUDED: &str = "it is included from another file";
-
-/// What a page without a header lacks.
-pub(crate) const NO_HEADER: &str = "the page has no header; add `<!-- quorate: nodes = 1 -->` \
-    before its first mark and shell block, or let `draft` propose the comments";
 
 /// Reads a page, with the pages that run before it. A page without a header runs nothing.
 pub fn read(path: &str, text: &str, read: Read<'_>) -> Result<Chapter, Vec<Problem>> {
@@ -146,48 +116,6 @@ pub(crate) fn read_as(
     }
     let name = path.to_owned();
     Ok(Chapter { name, header, source, blocks, skipped, rules, settings_files, is_recorded: false })
-}
-
-/// The text of a header or a directive.
-pub(crate) fn own_text(comment: &Part) -> Option<String> {
-    comment.text().trim_start_matches(' ').strip_prefix("quorate:").map(str::to_owned)
-}
-
-/// The header and the directives in the first file of a source, each with its text.
-pub(crate) fn own_comments(source: &Source) -> Vec<(Part, String)> {
-    let mut found = Vec::new();
-    let mut line = after_front_matter(&source.lines);
-    while line < source.lines.len() && source.at(line).file == source.at(0).file {
-        if let Some(code) = Part::fence(&source.lines, line) {
-            line = code.span.1;
-        } else if let Some((comment, is_alone)) = Part::comment(&source.lines, line) {
-            line = comment.span.1;
-            found.extend(own_text(&comment).filter(|_| is_alone).map(|text| (comment, text)));
-        }
-        line += 1;
-    }
-    found
-}
-
-pub(crate) fn is_directive(text: &str) -> bool {
-    let (name, _) = name_and_words(text.trim_start());
-    DIRECTIVES.iter().any(|(mark, _)| *mark == name)
-}
-
-/// Divides the text of a directive after its name. `file=PATH` is both the name and a word.
-pub(crate) fn name_and_words(text: &str) -> (&str, &str) {
-    let (first, rest) = text.split_at(text.find(char::is_whitespace).unwrap_or(text.len()));
-    match first.split_once('=') {
-        Some((name @ ("file" | "schema" | "graph"), _)) => (name, text),
-        _ => (first, rest),
-    }
-}
-
-pub(crate) fn after_front_matter(lines: &[String]) -> usize {
-    let Some(first) = lines.first().filter(|it| matches!(it.trim_end(), "---" | "+++")) else {
-        return 0;
-    };
-    lines[1..].iter().position(|line| line.trim_end() == first.trim_end()).map_or(0, |at| at + 2)
 }
 
 struct Page<'s> {

@@ -2,20 +2,10 @@
 
 use regex::Regex;
 
-use crate::document::block::Client;
-use crate::document::databases::ends_statement;
+use crate::document::console::Client;
 use crate::document::markup::{Part, is_remark};
+use crate::document::step::is_left_open;
 use crate::document::{Action, Block, Console, Role, Step};
-
-/// After one of these lines, no block can continue the session.
-const LAST_LINES: [&str; 8] = ["exit", "quit", "logout", "\\q", ":q", ":quit", ".quit", ".exit"];
-
-/// Whether the client is still at its prompt after these steps.
-pub(crate) fn is_left_open(steps: &[Step]) -> bool {
-    let Some(last) = steps.iter().rfind(|step| step.role != Role::Output) else { return false };
-    let line = last.command.trim().trim_end_matches([';', '(', ')']).to_lowercase();
-    last.role == Role::Typed && !LAST_LINES.contains(&line.as_str())
-}
 
 /// The last block with this prompt, if its client is still there.
 pub(super) fn with_prompt<'b>(blocks: &'b [Block], prompt: &Regex) -> Option<&'b Block> {
@@ -75,17 +65,6 @@ pub(crate) fn start_for(blocks: &[Block], mut first: usize) -> usize {
         }
     }
     first
-}
-
-/// The position of the line at which the last statement starts, if the client can take it again.
-pub(crate) fn last_statement(steps: &[Step]) -> Option<usize> {
-    let is_typed = |step: &Step| step.role == Role::Typed && !step.command.trim().is_empty();
-    let last = steps.iter().rposition(is_typed).filter(|_| is_left_open(steps))?;
-    if !ends_statement(&steps[last].command) {
-        return Some(last);
-    }
-    let is_complete = |step: &Step| step.role != Role::Typed || ends_statement(&step.command);
-    Some(steps[..last].iter().rposition(is_complete)? + 1)
 }
 
 /// The steps that start a client, and type a block without prompts into it.

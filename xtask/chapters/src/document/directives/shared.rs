@@ -3,6 +3,7 @@
 use std::io::ErrorKind;
 
 use crate::document::markup::Part;
+use crate::document::retired;
 use crate::document::source::{self, Read};
 use crate::document::{At, Problem, Rules, Source, header, settings};
 
@@ -60,14 +61,14 @@ impl Shared {
             {
                 let book = settings::parse(&text, &path("book.toml"))?;
                 let start = book.root.map_or(up.clone(), |root| format!("{up}{root}/"));
-                super::chain::inherit(&mut shared.keys, book.defaults, &start);
+                inherit(&mut shared.keys, book.defaults, &start);
                 shared.files.push(path("book.toml"));
                 break;
             }
         }
 
         if let Some((keys, start)) = own {
-            super::chain::inherit(&mut shared.keys, keys, &start);
+            inherit(&mut shared.keys, keys, &start);
             shared.has_file = true;
         }
         // A `scope` calls a page as its book does, however a command has named it.
@@ -121,5 +122,32 @@ impl Shared {
         (script.span.1, script.is_closed) = (open + body.len(), true);
         script.frame.body = body;
         Some(script)
+    }
+}
+
+/// Adds the keys of a page to those of the pages before it. Its files start beside `page`.
+pub(super) fn inherit(keys: &mut toml::Table, own: toml::Table, page: &str) {
+    for (key, mut value) in retired::current_keys(&own) {
+        for item in value.as_array_mut().into_iter().flatten() {
+            let is_file = |name: &&str| key == "programs" || name.ends_with(".deb");
+            if let Some(name) = item.as_str().filter(is_file).filter(|_| page.contains('/')) {
+                *item = source::beside(page, name).into();
+            }
+        }
+        if key == "directory"
+            && let Some(path) = value.as_str().filter(|path| !path.is_empty())
+            && let Some((start, _)) = page.rsplit_once('/')
+        {
+            // The path stays as it is written, because dots at its end have a meaning.
+            value = format!("{start}/{path}").into();
+        }
+        match (keys.get_mut(&key), value) {
+            (Some(toml::Value::Array(all)), toml::Value::Array(more)) if key != "nodes" => {
+                all.retain(|item| !more.contains(item));
+                all.extend(more);
+            }
+            (Some(toml::Value::Table(all)), toml::Value::Table(more)) => all.extend(more),
+            (_, value) => drop(keys.insert(key, value)),
+        }
     }
 }

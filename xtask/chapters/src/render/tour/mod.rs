@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use super::chapter::Sources;
 use super::escape;
-use crate::document::block::Role as StepRole;
+use crate::document::Role as StepRole;
 use crate::document::{Action, Block, Chapter, Console, Making, Mode, Place, markup, source};
 use crate::project::{Page, Project, as_word, checked, git, inputs, records};
 use crate::render::{self};

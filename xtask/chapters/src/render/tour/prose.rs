@@ -7,9 +7,10 @@ use std::sync::LazyLock;
 use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
 use regex::Regex;
 
-use crate::document::directives::after_front_matter;
+use crate::document::directives::comments::after_front_matter;
 use crate::document::markup::Part;
-use crate::document::{Chapter, ONLY_PLAIN, source};
+use crate::document::notation::ONLY_PLAIN;
+use crate::document::{Chapter, source};
 
 /// The indentation of the text in a tab or an admonition of MkDocs.
 const BOX_INDENT: &str = "    ";
