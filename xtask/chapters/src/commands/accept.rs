@@ -12,7 +12,7 @@ use super::select::{self, Options};
 use super::trial::{self, Trial};
 use crate::document::{Action, Chapter, Making, edit, printable, problem};
 use crate::judge::accept::{self, hidden, renew};
-use crate::judge::{Policy, Stop, compare};
+use crate::judge::{Policy, Stop, compare, diff};
 use crate::project::{Page, Project, documents, examples, git, inputs, records};
 use crate::record::{self, Files, Observed};
 use crate::render::plain;
@@ -257,7 +257,7 @@ fn show(project: &Project, texts: &BTreeMap<String, String>) -> anyhow::Result<(
         if path.ends_with(".svg") {
             continue;
         }
-        for line in compare::unified(&lines(&project.read(path)?), &lines(new)) {
+        for line in diff::unified(&lines(&project.read(path)?), &lines(new)) {
             println!("{}", printable(&line));
         }
     }

@@ -5,21 +5,6 @@ use std::collections::BTreeMap;
 use super::markup::Skipped;
 use super::{Action, At, Block, Header, Problem, Rules, Source};
 
-/// Reports block IDs that occur more than once in the book. Each ID must identify the recorded
-/// output of a single block.
-pub(crate) fn duplicate_ids(chapters: &[Chapter]) -> Vec<Problem> {
-    let mut seen: BTreeMap<&str, &At> = BTreeMap::new();
-    let mut problems = Vec::new();
-    for block in chapters.iter().flat_map(Chapter::own_blocks) {
-        let Some(id) = block.id.as_deref() else { continue };
-        if let Some(before) = seen.insert(id, &block.at) {
-            let text = format!("duplicate id `{id}`, first at {before}");
-            problems.push(Problem::new(block.at.clone(), text));
-        }
-    }
-    problems
-}
-
 /// A chapter, ready to run.
 #[derive(Clone, Debug)]
 pub struct Chapter {
@@ -74,4 +59,19 @@ impl Chapter {
             _ => true,
         }
     }
+}
+
+/// Reports block IDs that occur more than once in the book. Each ID must identify the recorded
+/// output of a single block.
+pub(crate) fn duplicate_ids(chapters: &[Chapter]) -> Vec<Problem> {
+    let mut seen: BTreeMap<&str, &At> = BTreeMap::new();
+    let mut problems = Vec::new();
+    for block in chapters.iter().flat_map(Chapter::own_blocks) {
+        let Some(id) = block.id.as_deref() else { continue };
+        if let Some(before) = seen.insert(id, &block.at) {
+            let text = format!("duplicate id `{id}`, first at {before}");
+            problems.push(Problem::new(block.at.clone(), text));
+        }
+    }
+    problems
 }

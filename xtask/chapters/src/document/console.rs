@@ -37,6 +37,56 @@ pub struct Console {
     pub(crate) page: Box<InPage>,
 }
 
+impl Console {
+    /// The positions of the steps from which `eventually` can repeat the block. A dialogue is
+    /// repeated as a whole. In a block that only types into a client, the last statement is apart.
+    pub(crate) fn repeat_starts(&self) -> Vec<usize> {
+        let mut starts = vec![0];
+        for (number, [before, step]) in (1..).zip(self.steps.array_windows()) {
+            // `echo $count` never changes unless `count=$(...)` runs again.
+            let is_read = |name: &str| step.command.contains(name);
+            let needs_before = before.command.contains("=$(")
+                && Command::of(&before.command).assigned().any(is_read);
+            if matches!(step.role, Role::Command | Role::Dialogue) && !needs_before {
+                starts.push(number);
+            }
+        }
+        if starts == [0] && self.client().is_some_and(|client| client.is_implied) {
+            starts.extend(step::last_statement(&self.steps));
+        }
+        starts
+    }
+
+    /// How long the block repeats its commands, if it does.
+    pub(crate) fn waiting_time(&self) -> Option<Duration> {
+        self.eventually.filter(|_| self.mode == Mode::Run)
+    }
+
+    /// Whether a step must print some text. An empty output proves too little to count.
+    pub(crate) fn compares(&self, step: &Step) -> bool {
+        let has_text = |line: &String| {
+            !self.labels.contains(line) && !matches!(line.trim(), "" | "..." | "[..]")
+        };
+        step.is_checked && step.expected.iter().any(has_text)
+    }
+
+    pub(crate) fn client(&self) -> Option<&Client> {
+        self.page.client.as_ref()
+    }
+
+    /// The user of the shell, unless it is root.
+    pub(crate) fn user(&self) -> Option<&str> {
+        self.page.user.as_deref()
+    }
+
+    /// Parses expected lines of this block. `None` if one of them is invalid.
+    pub(crate) fn pattern(&self, expected: &[String]) -> Option<Pattern> {
+        let pattern = Pattern::parse(expected).ok()?;
+        let skips_labels = matches!(self.how, Match::Subset | Match::Unordered);
+        Some(if skips_labels { pattern.for_each_node(&self.labels) } else { pattern })
+    }
+}
+
 /// How the commands of a block are written in their page.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct InPage {
@@ -98,53 +148,17 @@ pub(crate) struct Client {
     pub(crate) stays_open: bool,
 }
 
-impl Console {
-    /// The positions of the steps from which `eventually` can repeat the block. A dialogue is
-    /// repeated as a whole. In a block that only types into a client, the last statement is apart.
-    pub(crate) fn repeat_starts(&self) -> Vec<usize> {
-        let mut starts = vec![0];
-        for (number, [before, step]) in (1..).zip(self.steps.array_windows()) {
-            // `echo $count` never changes unless `count=$(...)` runs again.
-            let is_read = |name: &str| step.command.contains(name);
-            let needs_before = before.command.contains("=$(")
-                && Command::of(&before.command).assigned().any(is_read);
-            if matches!(step.role, Role::Command | Role::Dialogue) && !needs_before {
-                starts.push(number);
-            }
-        }
-        if starts == [0] && self.client().is_some_and(|client| client.is_implied) {
-            starts.extend(step::last_statement(&self.steps));
-        }
-        starts
+impl Client {
+    /// A client that one of the block's commands starts.
+    pub(super) fn shown(command: &str) -> Client {
+        let command = command.to_owned();
+        // `sessions::join` sets the last two fields, once all blocks are known.
+        Client { command, session: None, is_implied: false, since: 0, stays_open: false }
     }
 
-    /// How long the block repeats its commands, if it does.
-    pub(crate) fn waiting_time(&self) -> Option<Duration> {
-        self.eventually.filter(|_| self.mode == Mode::Run)
-    }
-
-    /// Whether a step must print some text. An empty output proves too little to count.
-    pub(crate) fn compares(&self, step: &Step) -> bool {
-        let has_text = |line: &String| {
-            !self.labels.contains(line) && !matches!(line.trim(), "" | "..." | "[..]")
-        };
-        step.is_checked && step.expected.iter().any(has_text)
-    }
-
-    pub(crate) fn client(&self) -> Option<&Client> {
-        self.page.client.as_ref()
-    }
-
-    /// The user of the shell, unless it is root.
-    pub(crate) fn user(&self) -> Option<&str> {
-        self.page.user.as_deref()
-    }
-
-    /// Parses expected lines of this block. `None` if one of them is invalid.
-    pub(crate) fn pattern(&self, expected: &[String]) -> Option<Pattern> {
-        let pattern = Pattern::parse(expected).ok()?;
-        let skips_labels = matches!(self.how, Match::Subset | Match::Unordered);
-        Some(if skips_labels { pattern.for_each_node(&self.labels) } else { pattern })
+    /// A client whose command the block does not show.
+    pub(super) fn implied(command: &str, session: Option<String>) -> Client {
+        Client { session, is_implied: true, ..Client::shown(command) }
     }
 }
 

@@ -30,6 +30,11 @@ pub struct Problem {
     pub(crate) hint: Option<String>,
 }
 
+/// The error of a parser that has found one mistake.
+pub(crate) fn single(at: &At, message: impl Into<String>) -> Vec<Problem> {
+    vec![Problem::new(at.clone(), message)]
+}
+
 impl Problem {
     /// Creates a problem that has only a location and a message, and no hint on how to fix it.
     pub fn new(at: At, message: impl Into<String>) -> Problem {

@@ -1,5 +1,5 @@
-//! The words that version 0.10 had, and what stands for them now. `convert` rewrites them. For that
-//! it must read the old page, and give its blocks the digests that its record has.
+//! The words that version 0.10 had, and their successors. The parser still accepts them, because
+//! `convert` must read an old page and give its blocks the digests that its record has.
 
 use regex::{NoExpand, Regex};
 

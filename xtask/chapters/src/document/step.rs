@@ -2,27 +2,6 @@
 
 use super::databases::ends_statement;
 
-/// After one of these lines, no block can continue the session.
-const LAST_LINES: [&str; 8] = ["exit", "quit", "logout", "\\q", ":q", ":quit", ".quit", ".exit"];
-
-/// Whether the client is still at its prompt after these steps.
-pub(crate) fn is_left_open(steps: &[Step]) -> bool {
-    let Some(last) = steps.iter().rfind(|step| step.role != Role::Output) else { return false };
-    let line = last.command.trim().trim_end_matches([';', '(', ')']).to_lowercase();
-    last.role == Role::Typed && !LAST_LINES.contains(&line.as_str())
-}
-
-/// The position of the line at which the last statement starts, if the client can take it again.
-pub(crate) fn last_statement(steps: &[Step]) -> Option<usize> {
-    let is_typed = |step: &Step| step.role == Role::Typed && !step.command.trim().is_empty();
-    let last = steps.iter().rposition(is_typed).filter(|_| is_left_open(steps))?;
-    if !ends_statement(&steps[last].command) {
-        return Some(last);
-    }
-    let is_complete = |step: &Step| step.role != Role::Typed || ends_statement(&step.command);
-    Some(steps[..last].iter().rposition(is_complete)? + 1)
-}
-
 /// One command with its expected output.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Step {
@@ -100,4 +79,25 @@ pub(crate) enum Role {
     Typed,
     /// Runs nothing, and has the output of all steps before it.
     Output,
+}
+
+/// After one of these lines, no block can continue the session.
+const LAST_LINES: [&str; 8] = ["exit", "quit", "logout", "\\q", ":q", ":quit", ".quit", ".exit"];
+
+/// Whether the client is still at its prompt after these steps.
+pub(crate) fn is_left_open(steps: &[Step]) -> bool {
+    let Some(last) = steps.iter().rfind(|step| step.role != Role::Output) else { return false };
+    let line = last.command.trim().trim_end_matches([';', '(', ')']).to_lowercase();
+    last.role == Role::Typed && !LAST_LINES.contains(&line.as_str())
+}
+
+/// The position of the line at which the last statement starts, if the client can take it again.
+pub(crate) fn last_statement(steps: &[Step]) -> Option<usize> {
+    let is_typed = |step: &Step| step.role == Role::Typed && !step.command.trim().is_empty();
+    let last = steps.iter().rposition(is_typed).filter(|_| is_left_open(steps))?;
+    if !ends_statement(&steps[last].command) {
+        return Some(last);
+    }
+    let is_complete = |step: &Step| step.role != Role::Typed || ends_statement(&step.command);
+    Some(steps[..last].iter().rposition(is_complete)? + 1)
 }

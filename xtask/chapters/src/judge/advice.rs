@@ -3,6 +3,7 @@
 use crate::document::markup::client_prompt;
 use crate::document::{Chapter, Console, Role, values};
 use crate::record::StepRecord;
+use lab::surroundings::Hint;
 
 /// What programs print if they cannot look up a name. They share no exit code for that.
 const LOOKUP_FAILURES: [&str; 5] = [
@@ -129,4 +130,17 @@ fn unknown_package(got: &StepRecord) -> Option<&str> {
         let located = line.split_once("Unable to locate package ").map(|(_, name)| name);
         located.or_else(|| Some(without_candidate()?.0))
     })
+}
+
+/// The command that accepts the new output of a chapter.
+pub(crate) fn accept_command(chapter: &Chapter) -> String {
+    // Outside a book, the name of a page is its path.
+    if *chapter.name == *chapter.source.at(0).file {
+        return format!("{} {}", Hint::Accept, lab::quoted(&chapter.name));
+    }
+    format!("{} --chapter {}", Hint::Accept, chapter.name)
+}
+
+pub(crate) fn accept_chapter(chapter: &Chapter) -> String {
+    format!("accept with: {} --chapter {}", Hint::Accept, chapter.name)
 }

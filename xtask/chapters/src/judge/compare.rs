@@ -1,339 +1,237 @@
-//! Compares the exit codes and the output of a block with what its text shows.
-
-use similar::TextDiff;
+//! Compares the exit codes and the output of a block with those that its page shows.
+//!
+//! The judge calls [`find_drift`] for each block that has run. It reports the first *step*, one
+//! command with its expected result, that went wrong; [`super::diff`] formats the lines. The other
+//! functions answer single questions, which the runner and `accept` also ask.
+//!
+//! A block has *failed* if a command has a wrong exit code, or does not finish. Wrong output alone
+//! is no failure in this sense, because `accept` can write the new output into the page.
 
 use super::accept::failures;
-use super::{Drift, advice, lookalikes};
-use crate::document::pattern::{Checked, json};
-use crate::document::{
-    Action, Block, Chapter, Console, MaskedFailure, Match, Mode, Op, Role, Step, colour,
-};
+use super::{Drift, advice, diff};
+use crate::document::pattern::Checked;
+use crate::document::{Block, Chapter, Console, Mode, Role, Step, colour};
 use crate::record::{Seen, StepRecord};
-use lab::surroundings::Hint;
 
-/// Of a long output, a report shows so many lines from the start, and from the end.
-const SHOWN_AT_EACH_END: usize = 50;
-/// The same for a background command that has not printed the expected lines.
-const SHOWN_OF_SERVER: usize = 5;
+/// Of a long output, a report shows this many lines from the start, and as many from the end.
+const LINES_AT_EACH_END: usize = 50;
+/// The same limit for a background command that has not printed the expected lines.
+const BACKGROUND_LINES_AT_EACH_END: usize = 5;
 
-/// Compares the output of a block with the chapter's text. Returns `None` if they match.
-pub(crate) fn run(chapter: &Chapter, block: &Block, seen: &Seen) -> Option<Drift> {
-    let mut place = block.place_name();
-    if let Some(nodes) = &seen.place {
-        place += &format!(" ({nodes} in this run)");
+/// Returns the first difference between the result of a block and its page, if there is one.
+pub(crate) fn find_drift(chapter: &Chapter, block: &Block, seen: &Seen) -> Option<Drift> {
+    let report = BlockReport { chapter, block, seen };
+    let Some(console) = block.console() else {
+        return seen
+            .trouble
+            .as_ref()
+            .map(|trouble| report.drift(block.span.0, trouble, Vec::new()));
+    };
+
+    for (number, (step, result)) in console.steps.iter().zip(&seen.steps).enumerate() {
+        if let Some(expected_exit) = missed_exit(console, &seen.steps, number) {
+            return Some(report.wrong_exit(console, step, result, expected_exit));
+        }
+        if !has_expected_output(block, console, step, result) {
+            return Some(report.wrong_output(console, number));
+        }
     }
-    let elapsed = seen.elapsed.as_secs_f64();
-    let accept = match seen.trouble {
-        Some(_) => "correct the block, and run it again".to_owned(),
-        None => format!("if the new output is right: {}", accept(chapter)),
-    };
-    let drift = |index: usize, what: String, diff: Vec<String>| Drift {
-        at: chapter.source.at(index),
-        label: format!("block {}", block.label()),
-        what: match place.is_empty() {
-            true => format!("({what}, {elapsed:.2} s)"),
-            false => format!("on {place}  ({what}, {elapsed:.2} s)"),
-        },
-        diff,
-        next: accept.clone(),
-    };
-    let Action::Console(console) = &block.action else {
-        let trouble = seen.trouble.clone()?;
-        return Some(drift(block.span.0, trouble, Vec::new()));
-    };
-    for (number, (step, got)) in console.steps.iter().zip(&seen.steps).enumerate() {
-        let wrong_exit = missed_exit(console, &seen.steps, number);
-        let matches = unchecked(block, step) || fits(console, step, &got.lines);
-        if wrong_exit.is_none() && matches {
-            continue;
+
+    // Every finished step is right, but the next one may not have finished.
+    seen.trouble.as_ref().map(|trouble| report.unfinished(console, trouble))
+}
+
+/// Builds the [`Drift`] for each way in which a block can go wrong.
+struct BlockReport<'a> {
+    chapter: &'a Chapter,
+    block: &'a Block,
+    seen: &'a Seen,
+}
+
+impl BlockReport<'_> {
+    fn wrong_exit(
+        &self,
+        console: &Console,
+        step: &Step,
+        result: &StepRecord,
+        expected_exit: i64,
+    ) -> Drift {
+        let cause = format!("exit {} instead of {expected_exit}", result.exit);
+        let lines = diff::command_with_output(self.chapter, step, &result.lines, LINES_AT_EACH_END);
+        let last_command = console.steps.iter().rfind(|step| step.role != Role::Output);
+        let next = advice::after_failure(self.chapter, console, result, last_command == Some(step));
+        Drift { next, ..self.drift(step.line, &cause, lines) }
+    }
+
+    /// Reports the output of the step at position `number`.
+    fn wrong_output(&self, console: &Console, number: usize) -> Drift {
+        let step = &console.steps[number];
+        let result = &self.seen.steps[number];
+        let diff = diff::of_output(self.chapter, console, step, &result.lines);
+        let mut drift = self.drift(diff.source_line, &format!("exit {}", result.exit), diff.lines);
+
+        // Do not advise accepting an output that shows a failure.
+        if let Some(advice) = failures::in_output(self.block, self.seen) {
+            drift.next = advice;
         }
-        let what = match wrong_exit {
-            Some(expected) => format!("exit {} instead of {expected}", got.exit),
-            None => format!("exit {}", got.exit),
-        };
-        if wrong_exit.is_some() {
-            let found =
-                drift(step.line, what, printed(chapter, step, &got.lines, SHOWN_AT_EACH_END));
-            let is_last = console.steps.iter().rfind(|it| it.role != Role::Output) == Some(step);
-            let next = advice::after_failure(chapter, console, got, is_last);
-            return Some(Drift { next, ..found });
-        }
-        let (index, diff) = difference(chapter, console, step, &got.lines);
-        let mut found = drift(index, what, diff);
-        if let Some(why) = failures::in_output(block, seen) {
-            found.next = why;
-        }
-        if console.waiting_time().is_some() && step.role == Role::Command && number > 0 {
-            found.next += "\n  `eventually` repeats only this command; if it needs an earlier one \
+        let is_later_command = number > 0 && step.role == Role::Command;
+        if is_later_command && console.waiting_time().is_some() {
+            drift.next += "\n  `eventually` repeats only this command; if it needs an earlier one \
                            again, join them with `&&`";
         }
-        return Some(found);
+        drift
     }
-    let trouble = seen.trouble.clone()?;
-    let step = console.steps.get(seen.steps.len());
-    let mut diff = Vec::new();
-    if let Some(step) = step {
+
+    /// Reports why the block could not finish, with the output of the interrupted step.
+    fn unfinished(&self, console: &Console, trouble: &str) -> Drift {
+        let Some(step) = console.steps.get(self.seen.steps.len()) else {
+            return self.drift(self.block.span.0, trouble, Vec::new());
+        };
+
         // A background command never stops printing, and the saved logs have all its lines.
-        let is_running = matches!(console.mode, Mode::Start(_));
-        let each_end = if is_running { SHOWN_OF_SERVER } else { SHOWN_AT_EACH_END };
-        diff = printed(chapter, step, &seen.unfinished, each_end);
-        diff.extend(missing(chapter, console, step, &seen.unfinished));
-    }
-    Some(drift(step.map_or(block.span.0, |step| step.line), trouble, diff))
-}
-
-/// Describes a masked failure, with the end of its output.
-pub(crate) fn of_masked_failure(
-    chapter: &Chapter,
-    block: &Block,
-    masked_failure: MaskedFailure,
-) -> Drift {
-    const LINES_MAX: usize = 20;
-    let output =
-        masked_failure.output.iter().skip(masked_failure.output.len().saturating_sub(LINES_MAX));
-    Drift {
-        at: chapter.source.at(masked_failure.line),
-        label: format!("block {}", block.label()),
-        diff: output.map(|line| format!("        {line}")).collect(),
-        what: masked_failure.text,
-        next: masked_failure.next.to_owned(),
-    }
-}
-
-/// Names the first expected line that the output lacks, and the most similar line that it has.
-fn missing(chapter: &Chapter, console: &Console, step: &Step, actual: &[String]) -> Vec<String> {
-    const COMPARED_MAX: usize = 300;
-    let pattern = console.pattern(&step.expected).filter(|_| console.how != Match::Json);
-    let Some(at) = pattern.and_then(|it| it.first_missing(actual, console.how)) else {
-        return Vec::new();
-    };
-    let start = |line: &str| line.chars().take(COMPARED_MAX).collect::<String>();
-    let wanted = start(&step.expected[at]);
-    let likeness = |line: &&String| strsim::sorensen_dice(&wanted, &start(line));
-    let place = chapter.source.at(step.line_of(at));
-    if wanted.trim().is_empty() {
-        return vec![format!("  missing: an empty line  ({place})")];
+        let is_background = matches!(console.mode, Mode::Start(_));
+        let each_end = if is_background { BACKGROUND_LINES_AT_EACH_END } else { LINES_AT_EACH_END };
+        let output = &self.seen.unfinished;
+        let mut lines = diff::command_with_output(self.chapter, step, output, each_end);
+        lines.extend(diff::first_missing_line(self.chapter, console, step, output));
+        self.drift(step.line, trouble, lines)
     }
 
-    let with_text = actual.iter().rev().filter(|line| !line.trim().is_empty());
-    let nearest = with_text.max_by(|a, b| likeness(a).total_cmp(&likeness(b)));
-    let mut lines = vec![format!("  missing: {}  ({place})", step.expected[at])];
-    if let Some(nearest) = nearest {
-        lines.push(format!("  nearest: {nearest}"));
-        lines.extend(lookalikes::difference(&step.expected[at], nearest));
-    }
-    lines
-}
+    /// A drift at the source line with the index `line`. It says where and how long the block ran.
+    fn drift(&self, line: usize, cause: &str, diff: Vec<String>) -> Drift {
+        let mut place = self.block.place_name();
+        if let Some(nodes) = &self.seen.place {
+            place += &format!(" ({nodes} in this run)");
+        }
+        let outcome = format!("({cause}, {:.2} s)", self.seen.elapsed.as_secs_f64());
+        let next = match self.seen.trouble {
+            Some(_) => "correct the block, and run it again".to_owned(),
+            None => format!("if the new output is right: {}", advice::accept_command(self.chapter)),
+        };
 
-/// The expected lines that match although their indentation differs, each with the line that it
-/// matches. The cells of a table move with their values, so they do not count.
-pub(crate) fn misindented(console: &Console, step: &Step, lines: &[String]) -> Vec<(usize, usize)> {
-    if !step.expected.iter().any(|line| line.starts_with("  ")) {
-        return Vec::new();
-    }
-    let pairs = console.pattern(&step.expected).and_then(|it| it.pairs(lines, console.how));
-    let mut found = Vec::new();
-    for (line, checked) in pairs.unwrap_or_default().into_iter().enumerate() {
-        let Checked::By(at) = checked else { continue };
-        if is_misindented(&step.expected[at], lines, line) {
-            found.push((at, line));
+        Drift {
+            at: self.chapter.source.at(line),
+            label: format!("block {}", self.block.label()),
+            what: if place.is_empty() { outcome } else { format!("on {place}  {outcome}") },
+            diff,
+            next,
         }
     }
-    found
 }
 
-/// Whether an expected line that matches `lines[line]` has another indentation.
-pub(crate) fn is_misindented(expected: &str, lines: &[String], line: usize) -> bool {
-    let depth = |line: &str| line.len() - line.trim_start_matches(' ').len();
-    let text = expected.trim();
-    let first = text.split(' ').next().unwrap_or(text);
-    let is_title = lines.get(line + 1).is_some_and(|next| next.starts_with("----"));
-    let has_columns = (text.contains("  ") || text.contains(" | ")) && !first.ends_with(':');
-    let is_value =
-        first.starts_with(|c: char| c.is_ascii_digit() || c == '[') || first.starts_with("{{re:");
-    let is_cell = is_title || has_columns || is_value;
-    let wanted = depth(expected);
-    // The width of a tab depends on the program from which the author has copied the line.
-    let has_tab = |line: &str| line.trim_start_matches(' ').starts_with('\t');
-    !is_cell
-        && !has_tab(expected)
-        && !has_tab(&lines[line])
-        && wanted >= 2
-        && wanted != depth(&lines[line])
-}
-
-/// Whether `accept` can leave the expected output of a step as it is.
-pub(crate) fn is_right(console: &Console, step: &Step, lines: &[String]) -> bool {
-    fits(console, step, lines) && misindented(console, step, lines).is_empty()
-}
-
-/// Whether a command of the block did not end, or ended with an unexpected exit code.
+/// Whether a command of the block did not finish, or has an unexpected exit code.
 pub(crate) fn has_failed(block: &Block, seen: &Seen) -> bool {
-    let has_wrong_exit = |console: &Console| {
-        (0..seen.steps.len()).any(|number| missed_exit(console, &seen.steps, number).is_some())
-    };
-    seen.trouble.is_some() || block.console().is_some_and(has_wrong_exit)
+    if seen.trouble.is_some() {
+        return true;
+    }
+    let Some(console) = block.console() else { return false };
+    (0..seen.steps.len()).any(|number| missed_exit(console, &seen.steps, number).is_some())
 }
 
-/// The exit code that the step at `number` should have had, if it has a wrong one.
-pub(crate) fn missed_exit(console: &Console, got: &[StepRecord], number: usize) -> Option<i64> {
+/// If the step at position `number` has a wrong exit code, returns the expected one.
+pub(crate) fn missed_exit(console: &Console, results: &[StepRecord], number: usize) -> Option<i64> {
     let step = console.steps.get(number)?;
-    let exit = got.get(number)?.exit;
+    let exit = results.get(number)?.exit;
     let expected = step.exit.filter(|expected| *expected != exit)?;
-    let Some(failure) = console.page.failure else {
-        return Some(expected);
-    };
 
-    let failures = got.iter().filter(|it| it.exit != 0).count();
-    let is_right = if exit == 0 {
-        failures > 0 || failure.may_be_elsewhere
+    // In a transcript, the word `exit` announces a failure without saying which command fails.
+    let Some(announced) = console.page.failure else { return Some(expected) };
+    let failure_count = results.iter().filter(|result| result.exit != 0).count();
+    let is_acceptable = if exit == 0 {
+        // Another command must be the one that fails.
+        failure_count > 0 || announced.may_be_elsewhere
     } else {
         // A silent failure beside the one that the page means is a mistake.
         let next = console.steps.get(number + 1);
-        let is_shown = step.expects_text() || next.is_some_and(|it| it.command.contains("$?"));
-        let is_only = failures == 1 && !failure.may_be_elsewhere;
-        failure.code.is_none_or(|code| code == exit) && (is_shown || is_only)
+        let is_shown = step.expects_text() || next.is_some_and(|next| next.command.contains("$?"));
+        let is_only_failure = failure_count == 1 && !announced.may_be_elsewhere;
+        announced.code.is_none_or(|code| code == exit) && (is_shown || is_only_failure)
     };
-    (!is_right).then_some(expected)
+    if is_acceptable { None } else { Some(expected) }
 }
 
-/// Shows a failed command with its output, whatever the chapter expects. Of a long output, it shows
-/// the start and the end.
-fn printed(chapter: &Chapter, step: &Step, lines: &[String], each_end: usize) -> Vec<String> {
-    let mut lines = lines.to_vec();
-    if lines.len() > 2 * each_end {
-        let middle = each_end..lines.len() - each_end;
-        lines.splice(middle.clone(), [format!("({} more lines)", middle.len())]);
-    }
-    let lines = lines.iter().map(|line| format!("        {line}"));
-    std::iter::once(heading(chapter, step)).chain(lines).collect()
-}
-
-fn heading(chapter: &Chapter, step: &Step) -> String {
-    let command = step.command.lines().next().unwrap_or("(output of the background command)");
-    let prompt = if step.role == Role::Typed { '>' } else { '$' };
-    format!("{:>5} | {prompt} {command}", chapter.source.at(step.line).line)
-}
-
-/// The commands whose output a step compares. For the output of a whole block, these are all.
-fn headings(chapter: &Chapter, console: &Console, step: &Step) -> Vec<String> {
-    if step.role != Role::Output {
-        return vec![heading(chapter, step)];
-    }
-    // The page does not show the command of such a client.
-    let implied = usize::from(console.client().is_some_and(|client| client.is_implied));
-    let commands = console.steps.iter().skip(implied).filter(|own| own.role != Role::Output);
-    commands.map(|command| heading(chapter, command)).collect()
-}
-
-/// Whether the output of this step is ignored. This applies if the block is hidden from readers and
-/// the step lists no expected output.
-pub(crate) fn unchecked(block: &Block, step: &Step) -> bool {
-    !step.is_checked || (block.hide && step.expected.is_empty())
-}
-
-/// Whether the actual output in `lines` matches the expected output of a step.
-pub(crate) fn fits(console: &Console, step: &Step, lines: &[String]) -> bool {
-    console.pattern(&step.expected).is_some_and(|pattern| pattern.matches(lines, console.how))
-}
-
-pub(crate) fn accept(chapter: &Chapter) -> String {
-    // Outside a book, the name of a page is its path.
-    if *chapter.name == *chapter.source.at(0).file {
-        return format!("{} {}", Hint::Accept, lab::quoted(&chapter.name));
-    }
-    format!("{} --chapter {}", Hint::Accept, chapter.name)
-}
-
-/// Compares `actual` with the expected output of `step`. Returns a line index in the chapter, and a
-/// diff. The index points to the first expected line that does not match. If `actual` only has
-/// extra lines, there is no such line, and the index points to the step's command.
-pub(crate) fn difference(
-    chapter: &Chapter,
-    console: &Console,
-    step: &Step,
-    actual: &[String],
-) -> (usize, Vec<String>) {
-    let mut diff = headings(chapter, console, step);
-    // The diff of such a step leaves out lines, and may pair the wrong ones.
-    let skips_lines = console.how != Match::Exact || step.expected.iter().any(|it| it == "...");
-    let missing = skips_lines.then(|| missing(chapter, console, step, actual));
-    let (mut expected, mut actual) = (step.expected.clone(), actual.to_vec());
-    match console.how {
-        Match::Unordered => {
-            // Each node's lines stay below its label.
-            for lines in [&mut expected, &mut actual] {
-                lines.split_mut(|line| console.labels.contains(line)).for_each(<[_]>::sort);
-            }
-        }
-        Match::Json => {
-            expected = json(&expected).unwrap_or(expected);
-            actual = json(&actual).unwrap_or(actual);
-        }
-        Match::Exact | Match::Subset => {}
-    }
-    let ops = console.pattern(&expected).map(|pattern| pattern.align(&actual)).unwrap_or_default();
-    let mut first = None;
-    // Sorted lines keep the numbers that they have in the chapter.
-    let index = |at: usize| {
-        let written = || step.expected.iter().position(|line| *line == expected[at]);
-        step.line_of((console.how == Match::Unordered).then(written).flatten().unwrap_or(at))
-    };
-    let number = |at: usize| chapter.source.at(index(at)).line;
-    // The columns of a table follow its rows, so other rows explain other spaces.
-    let has_other_rows = ops.iter().any(|op| matches!(op, Op::Drop(_) | Op::Insert(_)));
-    for op in ops {
-        match op {
-            Op::Keep(at, line) => diff.push(format!("{:>5}   {}", number(at), actual[line])),
-            Op::Gap(at, ..) => diff.push(format!("{:>5}   ...", number(at))),
-            Op::Replace(at, line) => {
-                first.get_or_insert(at);
-                diff.push(format!("{:>5} - {}", number(at), expected[at]));
-                diff.push(format!("      + {}", actual[line]));
-                if !(has_other_rows && expected[at].contains(" | ")) {
-                    diff.extend(lookalikes::difference(&expected[at], &actual[line]));
-                }
-            }
-            Op::Drop(at) => {
-                first.get_or_insert(at);
-                diff.push(format!("{:>5} - {}", number(at), expected[at]));
-            }
-            Op::Insert(_) if console.how == Match::Subset => {}
-            Op::Insert(line) => diff.push(format!("      + {}", actual[line])),
-        }
-    }
-    diff.extend(missing.unwrap_or_default());
-    (first.map_or(step.line, index), diff)
-}
-
-pub(crate) fn accept_chapter(chapter: &Chapter) -> String {
-    format!("accept with: {} --chapter {}", Hint::Accept, chapter.name)
-}
-
-/// A unified diff, without file names.
-pub(crate) fn unified(old: &[String], new: &[String]) -> Vec<String> {
-    let text = |lines: &[String]| lines.iter().map(|l| format!("{l}\n")).collect::<String>();
-    let (old, new) = (text(old), text(new));
-    let diff = TextDiff::from_lines(old.as_str(), new.as_str());
-    diff.unified_diff()
-        .context_radius(2)
-        .to_string()
-        .lines()
-        .map(|l| format!("      {l}"))
-        .collect()
-}
-
-/// Whether each command that has run has printed what the text shows.
+/// Whether each command that has run has printed the output that the page shows.
 pub(crate) fn has_shown_output(block: &Block, seen: &Seen) -> bool {
     let Some(console) = block.console() else { return true };
     let mut steps = console.steps.iter().zip(&seen.steps);
-    steps.all(|(step, got)| unchecked(block, step) || fits(console, step, &got.lines))
+    steps.all(|(step, result)| has_expected_output(block, console, step, result))
 }
 
-/// The output without the lines around it that a page need not show.
-pub(crate) fn essential<'l>(step: &Step, lines: &'l [String]) -> &'l [String] {
+fn has_expected_output(block: &Block, console: &Console, step: &Step, result: &StepRecord) -> bool {
+    ignores_output(block, step) || output_matches(console, step, &result.lines)
+}
+
+/// Whether only the exit code of a step counts. That also applies to a step of a hidden block that
+/// lists no expected output.
+pub(crate) fn ignores_output(block: &Block, step: &Step) -> bool {
+    !step.is_checked || (block.hide && step.expected.is_empty())
+}
+
+/// Whether `output` matches the expected lines of a step. Invalid patterns match nothing.
+pub(crate) fn output_matches(console: &Console, step: &Step, output: &[String]) -> bool {
+    console.pattern(&step.expected).is_some_and(|pattern| pattern.matches(output, console.how))
+}
+
+/// Whether `accept` can leave the expected output of a step as it is.
+pub(crate) fn is_up_to_date(console: &Console, step: &Step, output: &[String]) -> bool {
+    output_matches(console, step, output) && misindented_lines(console, step, output).is_empty()
+}
+
+/// Finds the expected lines that match although their indentation differs. Each pair has the index
+/// of the expected line, and that of the line in `output`.
+pub(crate) fn misindented_lines(
+    console: &Console,
+    step: &Step,
+    output: &[String],
+) -> Vec<(usize, usize)> {
+    if !step.expected.iter().any(|line| line.starts_with("  ")) {
+        return Vec::new();
+    }
+
+    let pattern = console.pattern(&step.expected);
+    let matches = pattern.and_then(|pattern| pattern.pairs(output, console.how));
+    let mut pairs = Vec::new();
+    for (output_index, checked) in matches.unwrap_or_default().into_iter().enumerate() {
+        if let Checked::By(expected_index) = checked
+            && is_misindented(&step.expected[expected_index], output, output_index)
+        {
+            pairs.push((expected_index, output_index));
+        }
+    }
+    pairs
+}
+
+/// Whether an expected line that matches `output[index]` has another indentation.
+pub(crate) fn is_misindented(expected: &str, output: &[String], index: usize) -> bool {
+    // The cells of a table move with the width of their values.
+    if looks_like_table_row(expected.trim(), output.get(index + 1)) {
+        return false;
+    }
+    // The width of a tab depends on the program from which the author has copied the line.
+    let has_tab = |line: &str| line.trim_start_matches(' ').starts_with('\t');
+    if has_tab(expected) || has_tab(&output[index]) {
+        return false;
+    }
+
+    let indentation = |line: &str| line.len() - line.trim_start_matches(' ').len();
+    indentation(expected) >= 2 && indentation(expected) != indentation(&output[index])
+}
+
+/// Whether `text` is the heading of a table, has columns, or starts with a number or a pattern.
+fn looks_like_table_row(text: &str, line_below: Option<&String>) -> bool {
+    let first_word = text.split(' ').next().unwrap_or(text);
+    let is_heading = line_below.is_some_and(|line| line.starts_with("----"));
+    let has_columns = (text.contains("  ") || text.contains(" | ")) && !first_word.ends_with(':');
+    let is_value = first_word.starts_with(|first: char| first.is_ascii_digit() || first == '[')
+        || first_word.starts_with("{{re:");
+    is_heading || has_columns || is_value
+}
+
+/// Removes the lines that a page need not show: empty lines around the output, and the step's
+/// remarks at its end.
+pub(crate) fn trim_output<'l>(step: &Step, output: &'l [String]) -> &'l [String] {
     let has_text = |line: &String| !colour::plain(line).trim().is_empty();
-    let lines = &lines[lines.iter().position(has_text).unwrap_or(lines.len())..];
-    let last = lines.iter().rposition(|line| has_text(line) && !step.remarks.contains(line));
-    &lines[..last.map_or(0, |last| last + 1)]
+    let output = &output[output.iter().position(has_text).unwrap_or(output.len())..];
+    let last = output.iter().rposition(|line| has_text(line) && !step.remarks.contains(line));
+    &output[..last.map_or(0, |last| last + 1)]
 }

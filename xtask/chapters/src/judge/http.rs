@@ -76,7 +76,7 @@ impl Error {
 
     fn is_shown(&self, console: &Console, got: &[StepRecord]) -> bool {
         for (number, (step, got)) in console.steps.iter().zip(got).enumerate().skip(self.step) {
-            if !step.expects_text() || !compare::fits(console, step, &got.lines) {
+            if !step.expects_text() || !compare::output_matches(console, step, &got.lines) {
                 continue;
             }
             let is_own = number == self.step || step.role == Role::Output;

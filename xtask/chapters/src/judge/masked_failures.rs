@@ -23,7 +23,7 @@ pub(crate) fn of_run(block: &Block, seen: &Seen) -> Vec<MaskedFailure> {
     let mut masked_failures = seen.masked_failures.clone();
     masked_failures.extend(client_errors::masked_failure(block, seen));
     for (step, got) in console.steps.iter().zip(&seen.steps) {
-        if let Some((at, line)) = compare::misindented(console, step, &got.lines).first() {
+        if let Some((at, line)) = compare::misindented_lines(console, step, &got.lines).first() {
             let text = format!("the output has another indentation: `{}`", got.lines[*line]);
             let next = "correct the line, or let `accept` do that";
             masked_failures.push(MaskedFailure::new(step.line_of(*at), text, next));

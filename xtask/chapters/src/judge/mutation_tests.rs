@@ -72,7 +72,9 @@ impl Clean {
                 continue;
             };
             // A record omits unchecked lines, so not every block can be replayed.
-            if self.seen(block).is_none_or(|it| compare::run(self.chapter(), block, &it).is_some())
+            if self
+                .seen(block)
+                .is_none_or(|it| compare::find_drift(self.chapter(), block, &it).is_some())
             {
                 continue;
             }
@@ -132,7 +134,7 @@ impl<'a> Spot<'a> {
     fn judged(&self, change: impl Fn(&mut crate::record::StepRecord)) -> Option<Drift> {
         let mut seen = self.clean.seen(self.block())?;
         change(&mut seen.steps[self.step]);
-        compare::run(self.clean.chapter(), self.block(), &seen)
+        compare::find_drift(self.clean.chapter(), self.block(), &seen)
     }
 }
 
@@ -233,7 +235,7 @@ fn wildcard(spots: &[Spot<'_>], dice: &mut Dice) -> String {
         "{}: not reported by a build",
         block.at
     );
-    let drift = compare::run(&chapter, block, &clean.seen(block).expect("recorded"));
+    let drift = compare::find_drift(&chapter, block, &clean.seen(block).expect("recorded"));
     let drift = drift.unwrap_or_else(|| panic!("{}: a lost wildcard is not reported", block.at));
     let lines = block.span.0..=block.span.1;
     assert!(lines.map(|line| chapter.source.at(line)).any(|at| at == drift.at), "{:?}", drift.at);

@@ -22,7 +22,10 @@ fn first_wrong_part(console: &Console, seen: &Seen) -> Option<usize> {
     let printed = seen.steps.get(commands.len())?;
     // A client keeps its state, so it only gets its last statement again.
     let is_session = console.client().is_some_and(|client| client.is_implied);
-    if whole.role != Role::Output || is_session || compare::fits(console, whole, &printed.lines) {
+    if whole.role != Role::Output
+        || is_session
+        || compare::output_matches(console, whole, &printed.lines)
+    {
         return None;
     }
 

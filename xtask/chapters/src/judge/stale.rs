@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use similar::{Algorithm, DiffTag, capture_diff_slices};
 
 use super::Drift;
-use super::compare::{accept, accept_chapter, unified};
+use super::advice::{accept_chapter, accept_command};
+use super::diff::unified;
 use crate::document::{Action, At, Block, Chapter, Shown};
 use crate::record::{
     BlockRecord, ChapterRecord, FileRecord, Files, Seen, recording, timeline, topology,
@@ -44,7 +45,7 @@ pub(crate) fn of_chapter(chapter: &Chapter, record: &ChapterRecord, files: &File
 /// Reports the blocks whose record has a value that a rule now hides.
 pub(crate) fn secrets(chapter: &Chapter, record: &ChapterRecord) -> Vec<Drift> {
     let has_secret = |block: &&Block| {
-        let own = record.of(block);
+        let own = record.of_block(block);
         matches!(block.action, Action::Console(_) | Action::Figure(_) | Action::Recording(_))
             && own.is_some_and(|own| own.has_secret(&block.rules))
     };
@@ -90,7 +91,7 @@ fn fences(chapter: &Chapter, record: &ChapterRecord, reported: &[Drift]) -> Vec<
 
 fn block_record(chapter: &Chapter, block: &Block, record: Option<&BlockRecord>) -> Option<Drift> {
     let drift = |what: &str, diff: Vec<String>| {
-        let next = format!("record it with: {}", accept(chapter));
+        let next = format!("record it with: {}", accept_command(chapter));
         Some(Drift { diff, ..Drift::of_block(block, what, next) })
     };
     let Some(record) = record else { return drift("has no record", Vec::new()) };
@@ -154,7 +155,7 @@ pub(crate) fn figure(
     seen: &Seen,
     record: &ChapterRecord,
 ) -> Option<Drift> {
-    let then = &record.of(block)?.steps.first()?.lines;
+    let then = &record.of_block(block)?.steps.first()?.lines;
     let now = &seen.steps.first()?.lines;
     let what = match &block.action {
         Action::Topology { .. } if !topology::fits(then, now) => {

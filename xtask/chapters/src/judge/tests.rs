@@ -41,7 +41,7 @@ fn printing_at(chapter: &Chapter, index: usize, lines: &[&str]) -> Outputs {
     let rules = &chapter.rules;
     let mut seen = Seen { date: Some("2026-03-01".into()), ..Seen::default() };
     for (number, step) in console.steps.iter().enumerate() {
-        let lines = compare::essential(step, if number < last { &[] } else { &lines });
+        let lines = compare::trim_output(step, if number < last { &[] } else { &lines });
         let line = |text: &String| Line::of(rules.pieces(text, &mut Memory::default()));
         let real = Vec::from_iter(lines.iter().map(line));
         let lines = real.iter().map(Line::compared).collect();
@@ -160,7 +160,7 @@ fn report_shortens_the_output_of_a_background_command() {
     let chapter = short_page("@run bg=a¶```sh¶$ ping a¶...¶pong¶```");
     let unfinished = Vec::from_iter((1..=60).map(|number| format!("reply {number}")));
     let seen = Seen { unfinished, trouble: Some("late".into()), ..Seen::default() };
-    let report = compare::run(&chapter, &chapter.blocks[0], &seen).unwrap().report();
+    let report = compare::find_drift(&chapter, &chapter.blocks[0], &seen).unwrap().report();
     assert!(report.contains("(50 more lines)") && report.contains("reply 60"), "{report}");
 }
 
@@ -316,7 +316,7 @@ fn block_that_has_exit_is_not_advised_to_add_it() {
         let chapter = short_page(text);
         let steps = exits.iter().map(|exit| StepRecord { exit: *exit, ..StepRecord::default() });
         let seen = Seen { steps: steps.collect(), ..Seen::default() };
-        let next = compare::run(&chapter, &chapter.blocks[0], &seen).unwrap().next;
+        let next = compare::find_drift(&chapter, &chapter.blocks[0], &seen).unwrap().next;
         assert!(next.contains(advice), "{text}: {next}");
     }
 }

@@ -81,7 +81,7 @@ fn provenance_html(stamp: Option<&Stamp>) -> String {
 }
 
 pub(crate) fn html(block: &Block, sources: &Sources<'_>) -> String {
-    let record = sources.record.of(block).filter(|record| record.fence == block.digest);
+    let record = sources.record.of_block(block).filter(|record| record.fence == block.digest);
     let steps = record.map(|record| record.steps.as_slice()).unwrap_or_default();
     // Without a record, a figure comes from the last check.
     let drawn = sources.checked.as_ref().and_then(|record| record.pictures.get(&block.span.0));

@@ -88,7 +88,7 @@ fn arrow(class: &str, from: (f64, f64), to: (f64, f64), width: f64) -> String {
     )
 }
 
-/// Draws the lines that `Picture::describe` has made. The page's style sheet sets the colours.
+/// Draws the lines that `Figure::describe` has made. The page's style sheet sets the colours.
 pub(crate) fn svg(lines: &[String], caption: &str) -> String {
     let nodes: Vec<Drawn<'_>> = lines.iter().filter_map(|line| Drawn::read(line)).collect();
     let letters = nodes.iter().map(|node| node.name.len().max(node.note.chars().count())).max();

@@ -1,4 +1,11 @@
 //! Renders the pages of a book from its records, without running any commands.
+//!
+//! This is the last stage of a page. `build` calls `render_all` once, which prepares the changes
+//! for all pages as [`Texts`]. The mdBook preprocessor then passes each page to [`Texts::of`]. That
+//! replaces blocks with HTML, such as a terminal with the recorded output, and adds a *notice* that
+//! tells readers how the page was checked.
+//!
+//! [`plain`] is the counterpart for those who read the Markdown files directly.
 
 mod ansi;
 pub(crate) mod chapter;
@@ -17,92 +24,167 @@ pub(crate) mod tour;
 
 use std::collections::BTreeMap;
 
+use pulldown_cmark::{Event, Parser, Tag};
+
 use self::page::PageEdits;
 use crate::document::{Action, Block, Chapter, Problem, problem};
 use crate::judge::{Drift, stale};
 use crate::project::{self, Page, Project, inputs, provenance, records};
+use crate::record::check::CheckRecord;
 use lab::paths::Exit;
 
 /// The styles of the rendered blocks.
 pub const STYLE: &str = include_str!("style.css");
 
-/// Renders all pages, including the recorded output of their commands. Fails if any recorded output
-/// no longer matches its chapter, unless the pages are only a draft.
-pub(crate) fn render_all(project: &Project, all: &[Page], is_draft: bool) -> anyhow::Result<Texts> {
-    let stamp = provenance::current(project);
+/// Renders all pages, including the recorded output of their commands. Fails if a record is stale,
+/// which means that it no longer matches its chapter, unless the pages are only a draft.
+pub(crate) fn render_all(
+    project: &Project,
+    pages: &[Page],
+    is_draft: bool,
+) -> anyhow::Result<Texts> {
+    let book_stamp = provenance::current(project);
     let mut texts = Texts { links: repository::Links::of(project), ..Texts::default() };
-    let mut problems = Vec::new();
-    for page in all {
-        let checked = project::checked::record(project, &page.chapter);
-        let mut notice = String::new();
-        if let Some(record) = &checked {
-            notice = checked::summary_html(&page.chapter, record) + "\n\n";
-        }
-        if page.chapter.is_recorded {
-            notice.extend(tour::command(project, &page.chapter).as_deref().map(tour_html));
-        }
-        // A book opens with its own words.
-        let is_at_foot = page.path == all[0].path;
-        texts.notices.insert(page.path.clone(), Notice { html: notice, is_at_foot });
+    let mut stale_reports = Vec::new();
 
-        let is_recorded = page.chapter.is_recorded;
-        let record = &records::read_for(project, &page.chapter)?;
-        let files = &inputs::files(project, &page.chapter);
-        // The stamp covers the records, but does not notice that a page has changed.
-        let stamp = stamp.as_ref().filter(|_| is_recorded || checked.is_some());
-        let replayed = replayed(project, all, &page.chapter)?;
-        let sources = chapter::Sources { record, files, stamp, checked, replayed };
-        texts.edits.insert(page.path.clone(), PageEdits::of(&page.chapter, &sources));
-        if is_recorded {
-            let mut drifts = stale::secrets(&page.chapter, record);
-            drifts.extend(stale::of_chapter(&page.chapter, record, files));
-            problems.extend(drifts.iter().map(|drift| report(project, drift)));
+    for Page { path, chapter } in pages {
+        let last_check = project::checked::record(project, chapter);
+        let notice = Notice {
+            html: notice_html(project, chapter, last_check.as_ref()),
+            // A book should open with its author's words.
+            is_at_foot: *path == pages[0].path,
+        };
+        texts.notices.insert(path.clone(), notice);
+
+        let record = &records::read_for(project, chapter)?;
+        let files = &inputs::files(project, chapter);
+        // The stamp covers the records, but does not notice that a page without one has changed.
+        let is_stamp_valid = chapter.is_recorded || last_check.is_some();
+        let sources = chapter::Sources {
+            record,
+            files,
+            stamp: if is_stamp_valid { book_stamp.as_ref() } else { None },
+            checked: last_check,
+            replayed: replayed_recordings(project, pages, chapter)?,
+        };
+        texts.edits.insert(path.clone(), PageEdits::of(chapter, &sources));
+
+        if chapter.is_recorded {
+            let mut drifts = stale::secrets(chapter, record);
+            drifts.extend(stale::of_chapter(chapter, record, files));
+            stale_reports.extend(drifts.iter().map(|drift| report(project, drift)));
         }
     }
-    for orphan in records::orphans(project, all)? {
+
+    for orphan in records::orphans(project, pages)? {
         let path = records::path(project, &orphan);
-        problems.push(format!("{path} belongs to no chapter; remove it\n"));
+        stale_reports.push(format!("{path} belongs to no chapter; remove it\n"));
     }
-    if problems.is_empty() || is_draft {
+    if stale_reports.is_empty() || is_draft {
         return Ok(texts);
     }
-    Err(Exit::error(Exit::FAILED, format!("the records are stale\n{}", problems.concat())))
+    Err(Exit::error(Exit::FAILED, format!("the records are stale\n{}", stale_reports.concat())))
 }
 
-/// The lines of the recordings that a chapter plays again, by ID.
-pub(crate) fn replayed(
+/// Tells readers how a page was checked, and how they can try its commands. May be empty.
+fn notice_html(project: &Project, chapter: &Chapter, last_check: Option<&CheckRecord>) -> String {
+    let mut html = String::new();
+    if let Some(last_check) = last_check {
+        html = checked::summary_html(chapter, last_check) + "\n\n";
+    }
+    if chapter.is_recorded
+        && let Some(command) = tour::command(project, chapter)
+    {
+        html += &format!(
+            "<p class=\"tour\">To try the commands of this page on test machines, clone this \
+             book's repository and run <code>{}</code> in it.</p>\n\n",
+            escape(&command)
+        );
+    }
+    html
+}
+
+/// Loads the recordings that a chapter plays again with `recording of=ID`, by their IDs.
+pub(crate) fn replayed_recordings(
     project: &Project,
-    all: &[Page],
+    pages: &[Page],
     chapter: &Chapter,
 ) -> anyhow::Result<BTreeMap<String, Vec<String>>> {
-    let mut replayed = BTreeMap::new();
+    let mut recordings = BTreeMap::new();
     for block in &chapter.blocks {
-        if let Action::Replay { of, .. } = &block.action {
-            replayed.insert(of.clone(), recorded(project, all, (block, of))?);
+        if let Action::Replay { of: id, .. } = &block.action {
+            recordings.insert(id.clone(), load_recording(project, pages, block, id)?);
         }
     }
-    Ok(replayed)
+    Ok(recordings)
 }
 
-/// Finds the lines of the recording that a block plays again.
-fn recorded(
+/// Loads the lines of the recording `id`, which the block `replay` names. It may be on any page.
+fn load_recording(
     project: &Project,
-    all: &[Page],
-    (own, id): (&Block, &str),
+    pages: &[Page],
+    replay: &Block,
+    id: &str,
 ) -> anyhow::Result<Vec<String>> {
-    let blocks = all.iter().flat_map(|page| page.chapter.blocks.iter().map(move |it| (it, page)));
-    let recordings = blocks.filter(|(block, _)| matches!(block.action, Action::Recording(_)));
-    let pages =
-        BTreeMap::from_iter(recordings.filter_map(|(it, page)| Some((it.id.as_deref()?, page))));
-    let Some(page) = pages.get(id) else {
-        let ids = Vec::from_iter(pages.into_keys());
-        return problem::refuse(&[Problem::unknown(own.at.clone(), "recording", id, &ids)])
-            .map(|()| Vec::new());
+    let mut chapters_by_id = BTreeMap::new();
+    for Page { chapter, .. } in pages {
+        for block in &chapter.blocks {
+            if let (Action::Recording(_), Some(block_id)) = (&block.action, &block.id) {
+                chapters_by_id.insert(block_id.as_str(), chapter);
+            }
+        }
+    }
+    let Some(chapter) = chapters_by_id.get(id) else {
+        let known_ids = Vec::from_iter(chapters_by_id.into_keys());
+        problem::refuse(&[Problem::unknown(replay.at.clone(), "recording", id, &known_ids)])?;
+        return Ok(Vec::new());
     };
-    // A missing record is reported for its own chapter.
-    let records =
-        records::read(project, &page.chapter.name)?.blocks.into_iter().filter(|it| it.id == id);
-    Ok(records.flat_map(|record| record.steps).flat_map(|step| step.lines).collect())
+
+    // A missing record gives no lines here, because it is reported for its own chapter.
+    let record = records::read(project, &chapter.name)?;
+    let blocks = record.blocks.into_iter().filter(|block| block.id == id);
+    Ok(blocks.flat_map(|block| block.steps).flat_map(|step| step.lines).collect())
+}
+
+/// The changes to the pages of a book. Each page is identified by its path below `src`.
+#[derive(Debug, Default)]
+pub struct Texts {
+    /// The HTML that replaces or labels the blocks of each page.
+    edits: BTreeMap<String, PageEdits>,
+    /// Rewrites the links that need the address of the book's repository.
+    links: Option<repository::Links>,
+    notices: BTreeMap<String, Notice>,
+}
+
+/// The paragraphs that say how a page was checked, and how readers can run it.
+#[derive(Debug)]
+struct Notice {
+    html: String,
+    /// Whether the notice ends the page. Otherwise it stands below the title.
+    is_at_foot: bool,
+}
+
+impl Texts {
+    /// Applies the changes for the page at `path` to `markdown`, the text that mdBook has for it.
+    pub fn of(&self, path: &str, markdown: &str) -> String {
+        let path = path.trim_start_matches("./");
+        let mut text = match self.edits.get(path) {
+            Some(edits) if edits.needs_styles => with_styles(&edits.put_into(markdown)),
+            Some(edits) => edits.put_into(markdown),
+            None => markdown.to_owned(),
+        };
+        if let Some(links) = &self.links {
+            text = links.put_into(&text);
+        }
+
+        if let Some(notice) = self.notices.get(path)
+            && !notice.html.is_empty()
+        {
+            let offset = if notice.is_at_foot { text.len() } else { end_of_title(&text) };
+            text.insert_str(offset, &format!("\n\n{}", notice.html));
+        }
+        text
+    }
 }
 
 /// Adds the styles and the script that the blocks need. An mdBook preprocessor cannot add files.
@@ -116,76 +198,33 @@ fn with_styles(page: &str) -> String {
     )
 }
 
+/// The offset after the heading with which a page starts, or 0 if other content comes first.
+fn end_of_title(markdown: &str) -> usize {
+    for (event, range) in Parser::new(markdown).into_offset_iter() {
+        match event {
+            Event::Start(Tag::Heading { .. }) => return range.end,
+            Event::Start(Tag::Paragraph | Tag::CodeBlock(_)) => break,
+            // A rendered block counts as content. Styles, scripts and comments do not.
+            Event::Html(html) if html.contains("<div class=") => break,
+            _ => {}
+        }
+    }
+    0
+}
+
 /// Escapes text for HTML and XML.
 pub(crate) fn escape(text: &str) -> String {
-    let mut safe = String::with_capacity(text.len());
-    for c in text.chars() {
-        match c {
-            '&' => safe.push_str("&amp;"),
-            '<' => safe.push_str("&lt;"),
-            '>' => safe.push_str("&gt;"),
-            '"' => safe.push_str("&quot;"),
-            c => safe.push(c),
+    let mut escaped = String::with_capacity(text.len());
+    for character in text.chars() {
+        match character {
+            '&' => escaped.push_str("&amp;"),
+            '<' => escaped.push_str("&lt;"),
+            '>' => escaped.push_str("&gt;"),
+            '"' => escaped.push_str("&quot;"),
+            _ => escaped.push(character),
         }
     }
-    safe
-}
-
-/// What the pages of a book get, each by its path below `src`.
-#[derive(Debug, Default)]
-pub struct Texts {
-    edits: BTreeMap<String, PageEdits>,
-    links: Option<repository::Links>,
-    notices: BTreeMap<String, Notice>,
-}
-
-/// The paragraphs that say how a page was checked, and how readers can run it.
-#[derive(Debug)]
-struct Notice {
-    html: String,
-    /// Otherwise they stand below the title.
-    is_at_foot: bool,
-}
-
-impl Texts {
-    /// The text to build the page at `path` from. `given` is the text that mdBook has for it.
-    pub fn of(&self, path: &str, given: &str) -> String {
-        let path = path.trim_start_matches("./");
-        let mut text = match self.edits.get(path) {
-            Some(edits) if edits.needs_styles => with_styles(&edits.put_into(given)),
-            Some(edits) => edits.put_into(given),
-            None => given.to_owned(),
-        };
-        if let Some(links) = &self.links {
-            text = links.put_into(&text);
-        }
-
-        if let Some(notice) = self.notices.get(path).filter(|notice| !notice.html.is_empty()) {
-            let at = if notice.is_at_foot { text.len() } else { after_title(&text).unwrap_or(0) };
-            text.insert_str(at, &format!("\n\n{}", notice.html));
-        }
-        text
-    }
-}
-
-/// The offset after the heading with which a text starts.
-fn after_title(text: &str) -> Option<usize> {
-    use pulldown_cmark::{Event, Parser, Tag};
-    let first = Parser::new(text).into_offset_iter().find_map(|(event, range)| match event {
-        Event::Start(Tag::Heading { .. }) => Some(Some(range.end)),
-        Event::Start(Tag::Paragraph | Tag::CodeBlock(_)) => Some(None),
-        Event::Html(html) if html.contains("<div class=") => Some(None),
-        _ => None,
-    });
-    first.flatten()
-}
-
-fn tour_html(command: &str) -> String {
-    format!(
-        "<p class=\"tour\">To try the commands of this page on test machines, clone this book's \
-         repository and run <code>{}</code> in it.</p>\n\n",
-        escape(command)
-    )
+    escaped
 }
 
 /// Formats a drift for the terminal. Adds `--book` to the suggested command if that needs it.

@@ -26,7 +26,7 @@ pub(crate) enum Passage {
     Lines(Vec<String>),
 }
 
-/// Whether the narration shows this block. Pictures and tables need a browser.
+/// Whether the narration shows this block. Figures and tables need a browser.
 pub(crate) fn is_told(block: &Block) -> bool {
     !block.hide
         && matches!(block.action, Action::Console(_) | Action::File(_) | Action::Event { .. })

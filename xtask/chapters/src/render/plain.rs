@@ -11,7 +11,7 @@ use crate::document::notation::ONLY_PLAIN;
 use crate::document::{
     Action, At, Block, Chapter, Clip, Edit, Layout, Made, Mode, Place, Problem, Shown, edit, source,
 };
-use crate::judge::{Drift, accept, compare};
+use crate::judge::{Drift, accept, advice, diff};
 use crate::project::{Project, documents, examples, inputs, records};
 use crate::record::{self, ChapterRecord};
 
@@ -27,7 +27,7 @@ fn changes(project: &Project, chapter: &Chapter, record: &ChapterRecord) -> Chan
     let source = &chapter.source;
     let mut changes = Changes::default();
     for block in chapter.own_blocks().filter(|block| chapter.is_recorded && !block.hide) {
-        let own = record.of(block).filter(|own| own.fence == block.digest);
+        let own = record.of_block(block).filter(|own| own.fence == block.digest);
         let steps = own.map_or(&[][..], |own| &own.steps);
         let lines = steps.first().map_or(&[][..], |step| &step.lines);
         let mut replace = |first: usize, end: usize, lines: Vec<String>| {
@@ -233,12 +233,12 @@ pub(crate) fn drifts(project: &Project, chapter: &Chapter, record: &ChapterRecor
         at,
         what: "differs from the block, file or record that it shows".to_owned(),
         diff,
-        next: compare::accept_chapter(chapter),
+        next: advice::accept_chapter(chapter),
     };
     let edits = edits.into_iter().filter(|edit| edit.remove > 0).map(|edit| {
         let found = &chapter.source.lines[edit.at.line - 1..][..edit.remove];
         let same = found.iter().zip(&edit.lines).take_while(|(a, b)| a == b).count();
-        drift(At { line: edit.at.line + same, ..edit.at }, compare::unified(found, &edit.lines))
+        drift(At { line: edit.at.line + same, ..edit.at }, diff::unified(found, &edit.lines))
     });
     let pictures = pictures.into_keys().filter(|path| project.read(path).is_ok());
     edits.chain(pictures.map(|path| drift(At { file: path.into(), line: 1 }, Vec::new()))).collect()
@@ -280,7 +280,7 @@ pub fn missing(project: &Project) -> anyhow::Result<Vec<Problem>> {
             changes(project, chapter, &records::read(project, &chapter.name)?);
         let figure = pictures.into_keys().next().map(|path| At { file: path.into(), line: 1 });
         if let Some(at) = edits.into_iter().next().map(|edit| edit.at).or(figure) {
-            let next = project.hint(&compare::accept_chapter(chapter));
+            let next = project.hint(&advice::accept_chapter(chapter));
             problems
                 .push(Problem::new(at, format!("the plain Markdown is not up to date; {next}")));
         }

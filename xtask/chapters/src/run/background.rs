@@ -5,12 +5,14 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail, ensure};
 
 use super::commands::Attempt;
-use super::session::{Ended, Progress, Script, Session};
+use super::ending::{Ended, Progress};
+use super::script::Script;
+use super::session::Session;
 use super::survival::Background;
 use super::{Runner, locked, shells};
 use crate::document::{Block, Console, Match, Step};
 use crate::judge::accept::hidden;
-use crate::judge::compare::{self, essential};
+use crate::judge::compare::{self, trim_output};
 use crate::record::Seen;
 
 /// A new command without `eventually` is ready when it has been silent for this time.
@@ -62,7 +64,7 @@ impl Runner<'_> {
             let lines = Vec::from_iter(session.lines.drain(..shown));
             if !matches!(progress, Progress::Done(_)) {
                 let command = Background::new(name, &node, self.index, session, lines.clone());
-                self.left.background.push(command);
+                self.state.background.push(command);
             }
             if progress == Progress::Late && !is_new {
                 late.get_or_insert((node, compared));
@@ -109,7 +111,7 @@ impl Runner<'_> {
             session.peek(until);
             all.push(Ended::new(Progress::Done(0), session.lines.clone()));
             let command = Background::new(name, &node, self.index, session, Vec::new());
-            self.left.background.push(command);
+            self.state.background.push(command);
         }
         all
     }
@@ -124,11 +126,11 @@ impl Runner<'_> {
         until: Instant,
     ) -> anyhow::Result<(Progress, Vec<String>)> {
         let (memory, written) =
-            (self.left.memory.clone(), self.as_written(block, step, node, &[])?);
+            (self.state.memory.clone(), self.as_written(block, step, node, &[])?);
         // The first node may use up the time. The others have had that time too.
         let until = until.max(Instant::now() + Duration::from_millis(100));
         let mut compared: Vec<String> = Vec::new();
-        let mut is_right = !is_new && compare::fits(console, step, &compared);
+        let mut is_right = !is_new && compare::output_matches(console, step, &compared);
         let mut progress = Progress::Printed;
         let ends_at_silence = is_new && console.eventually.is_none();
         while !is_right && progress == Progress::Printed {
@@ -136,10 +138,11 @@ impl Runner<'_> {
             progress = session.wait(if ends_at_silence { silence } else { until });
             while let Some(line) = session.lines.get(compared.len()).filter(|_| !is_right) {
                 compared.push(self.line_as(block, line, false, written.as_ref()).compared());
-                is_right = !is_new && compare::fits(console, step, essential(step, &compared));
+                is_right =
+                    !is_new && compare::output_matches(console, step, trim_output(step, &compared));
             }
         }
-        self.left.memory = memory;
+        self.state.memory = memory;
         Ok((progress, compared))
     }
 
@@ -156,9 +159,9 @@ impl Runner<'_> {
         let until = Instant::now() + console.timeout;
         let mut stopped = Vec::new();
         for node in self.nodes(block) {
-            let at = self.left.background.iter().rposition(|it| it.is(name, &node));
+            let at = self.state.background.iter().rposition(|it| it.is(name, &node));
             let command =
-                self.left.background.remove(at.with_context(|| format!("`{name}` does not run"))?);
+                self.state.background.remove(at.with_context(|| format!("`{name}` does not run"))?);
             let mut session = locked(&command.session);
             session.echo = self.echo(&node);
             // Before the shell has told its process ID, a signal would end the shell itself.
@@ -180,7 +183,7 @@ impl Runner<'_> {
             if ended.end == killed && step.exit == Some(0) {
                 ended.end = Progress::Done(0);
             }
-            self.left.background.push(command.stopped(&ended.lines));
+            self.state.background.push(command.stopped(&ended.lines));
             all.push(ended);
         }
         self.note(block, console, step, &all, seen)

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::bail;
 
-use super::session::{Ended, Progress};
-use super::{InBlock, Left, Runner, Shared, captured_values, curl};
+use super::ending::{Ended, Progress};
+use super::{InBlock, RunState, Runner, SharedShell, captured_values, curl};
 use crate::document::{Block, Capture, Console, Layout, MaskedFailure, Mode, Role, Step};
 use crate::judge::{compare, http, repetition};
 use crate::record::Seen;
@@ -21,7 +21,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 pub(super) struct Attempt {
     /// All that each node has printed.
     whole: Vec<Ended>,
-    client: Option<Shared>,
+    client: Option<SharedShell>,
     http_errors: Vec<http::Error>,
 }
 
@@ -30,7 +30,7 @@ struct Checkpoint {
     attempt: Attempt,
     seen: Seen,
     in_block: InBlock,
-    left: Left,
+    state: RunState,
 }
 
 impl Runner<'_> {
@@ -42,7 +42,9 @@ impl Runner<'_> {
     ) -> anyhow::Result<()> {
         self.in_block = InBlock::default();
         for node in self.nodes(block) {
-            let answer = |answer: &String| Ok(self.filled(&self.with_values(answer, &node)?));
+            let answer = |answer: &String| {
+                Ok(self.fill_in_captures(&self.fill_in_placeholders(answer, &node)?))
+            };
             let answers = console.answers.iter().map(answer).collect::<anyhow::Result<_>>()?;
             self.in_block.answers.insert(node, answers);
         }
@@ -155,7 +157,7 @@ impl Runner<'_> {
             attempt: attempt.clone(),
             seen: seen.clone(),
             in_block: self.in_block.clone(),
-            left: self.left.clone(),
+            state: self.state.clone(),
         }
     }
 
@@ -164,10 +166,10 @@ impl Runner<'_> {
         *attempt = checkpoint.attempt;
         *seen = checkpoint.seen;
         self.in_block = checkpoint.in_block;
-        self.left.memory = checkpoint.left.memory;
-        self.left.jobs = checkpoint.left.jobs;
-        self.left.captured = checkpoint.left.captured;
-        self.left.named_nodes = checkpoint.left.named_nodes;
+        self.state.memory = checkpoint.state.memory;
+        self.state.jobs = checkpoint.state.jobs;
+        self.state.captured = checkpoint.state.captured;
+        self.state.named_nodes = checkpoint.state.named_nodes;
         // After a timeout, the next attempt gets a new shell with the last saved state.
         self.is_stuck = false;
     }
@@ -245,7 +247,7 @@ impl Runner<'_> {
 
     /// The text of a command on a node, with its values and real addresses.
     pub(super) fn command(&self, step: &Step, node: &str) -> anyhow::Result<captured_values::Line> {
-        let text = self.cluster.localise(&self.with_values(&step.command, node)?);
-        Ok(captured_values::line(&text, &self.left.captured))
+        let text = self.cluster.localise(&self.fill_in_placeholders(&step.command, node)?);
+        Ok(captured_values::line(&text, &self.state.captured))
     }
 }

@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use super::Runner;
 use super::cluster::exec_on_each;
-use super::session::Ended;
+use super::ending::Ended;
 use super::survival::TRIAL;
 use crate::document::{Action, Block, Step};
 use crate::judge::daemons::{CommandRun, DaemonHistory};
@@ -62,15 +62,15 @@ impl Runner<'_> {
 
             let Some(end) = clock else { continue };
             let place = (self.index, step.line);
-            self.left.daemons.runs.push(CommandRun { node, place, end, jobs });
-            self.left.daemons.ends.push((place, Instant::now()));
+            self.state.daemons.runs.push(CommandRun { node, place, end, jobs });
+            self.state.daemons.ends.push((place, Instant::now()));
         }
     }
 
     /// Reports the daemons that have died, at the end of the run. An event can erase the notes of a
     /// node, so they are saved before it. `next` is the next block that runs.
     pub(super) fn report_daemons(&mut self, next: Option<&Block>, observed: &mut Observed) {
-        let Some(&(_, last_command)) = self.left.daemons.ends.last() else { return };
+        let Some(&(_, last_command)) = self.state.daemons.ends.last() else { return };
         if next.is_some_and(|next| !matches!(next.action, Action::Event { .. })) {
             return;
         }
@@ -83,7 +83,7 @@ impl Runner<'_> {
             return;
         }
 
-        let Daemons { runs, orphans, .. } = &self.left.daemons;
+        let Daemons { runs, orphans, .. } = &self.state.daemons;
         let history = DaemonHistory { blocks: &self.chapter.blocks[..=self.index], runs, orphans };
         for (block, masked_failure) in history.masked_failures() {
             self.report(block, masked_failure, observed);
@@ -92,7 +92,7 @@ impl Runner<'_> {
 
     /// Whether a daemon has not had its time to fail yet.
     fn has_young_daemon(&self, observed: &Observed) -> bool {
-        let mut young = self.left.daemons.ends.iter().filter(|(_, end)| end.elapsed() < TRIAL);
+        let mut young = self.state.daemons.ends.iter().filter(|(_, end)| end.elapsed() < TRIAL);
         young.any(|(place, _)| observed.daemons.contains(place))
     }
 
@@ -106,10 +106,10 @@ impl Runner<'_> {
         for (node, notes) in nodes.iter().zip(exec_on_each(self.cluster, &nodes, &take)) {
             let Ok(notes) = notes else { continue };
             let orphans = notes.lines.iter().filter_map(|note| Orphan::parse(node, note));
-            self.left.daemons.orphans.extend(orphans);
+            self.state.daemons.orphans.extend(orphans);
 
             let running = notes.lines.iter().filter_map(|line| RunningProcess::parse(line));
-            let Daemons { runs, orphans, .. } = &self.left.daemons;
+            let Daemons { runs, orphans, .. } = &self.state.daemons;
             let history = DaemonHistory { blocks: &self.chapter.blocks, runs, orphans };
             observed.daemons.extend(history.starters(node, &Vec::from_iter(running)));
         }

@@ -6,8 +6,10 @@ use std::time::Instant;
 use anyhow::{Context as _, bail};
 
 use super::answers::Answers;
-use super::session::{Ended, Progress, Script, Session};
-use super::{Runner, Seat, Shared, locked};
+use super::ending::{Ended, Progress};
+use super::script::Script;
+use super::session::Session;
+use super::{Runner, Seat, SharedShell, locked};
 use crate::document::{Block, Console, Role, Step, colour};
 use crate::record::Seen;
 
@@ -26,7 +28,7 @@ pub(super) struct OpenClient {
     pub(super) seat: Seat,
     /// The position of the block at which its session starts.
     since: usize,
-    session: Shared,
+    session: SharedShell,
 }
 
 impl OpenClient {
@@ -42,7 +44,7 @@ impl Runner<'_> {
         &mut self,
         block: &Block,
         number: usize,
-        running: &mut Option<Shared>,
+        running: &mut Option<SharedShell>,
         seen: &mut Seen,
     ) -> anyhow::Result<Ended> {
         let console = block.console().context("the block has no commands")?;
@@ -98,7 +100,7 @@ impl Runner<'_> {
                     open.kill();
                 }
                 let seat = self.seat(&node, console);
-                self.left.clients.push(OpenClient {
+                self.state.clients.push(OpenClient {
                     seat,
                     since: client.since,
                     session: shared.clone(),
@@ -143,7 +145,9 @@ impl Runner<'_> {
             return Ok(session.wait_for_prompt(&is_prompt, until));
         }
 
-        let text = self.filled(&self.cluster.localise(&self.with_values(&step.command, node)?));
+        let text = self.fill_in_captures(
+            &self.cluster.localise(&self.fill_in_placeholders(&step.command, node)?),
+        );
         session.type_in(&format!("{}\n", text.replace('\t', LITERAL_TAB)));
         let end = session.wait_for_prompt(&is_prompt, until);
 
@@ -174,7 +178,7 @@ impl Runner<'_> {
 
     fn take_client(&mut self, console: &Console) -> Option<OpenClient> {
         let since = console.client()?.since;
-        let at = self.left.clients.iter().position(|open| open.since == since)?;
-        Some(self.left.clients.remove(at))
+        let at = self.state.clients.iter().position(|open| open.since == since)?;
+        Some(self.state.clients.remove(at))
     }
 }

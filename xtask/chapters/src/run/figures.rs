@@ -4,8 +4,10 @@ use std::ops::Range;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::session::{Ended, Progress, Script, Session};
-use super::{ASK, HOME, Runner, addresses, captured_values, in_time};
+use super::ending::{Ended, Progress};
+use super::script::Script;
+use super::session::Session;
+use super::{HOME, Runner, SHELL_REPLY_TIMEOUT, addresses, captured_values, ensure_in_time};
 use crate::document::node_values::is_value;
 use crate::document::{Block, Clip, Figure, FigureNode, Made, values};
 use crate::record::{Seen, StepRecord, generated, help, recording, timeline, topology};
@@ -67,7 +69,7 @@ impl Runner<'_> {
 
         let mut nodes = Vec::new();
         for state in states {
-            let named = &self.left.named_nodes;
+            let named = &self.state.named_nodes;
             // After an election, a node that the figure does not name is another one in each run.
             let own_name = named.is_empty().then_some(&state.name);
             let word = own_name.or(named.word_for(&state.name, &words));
@@ -94,19 +96,19 @@ impl Runner<'_> {
         command: &str,
         nodes: impl Iterator<Item = &'n mut FigureNode>,
     ) -> anyhow::Result<()> {
-        let text = captured_values::line(&self.cluster.localise(command), &self.left.captured);
+        let text = captured_values::line(&self.cluster.localise(command), &self.state.captured);
         let mut started = Vec::new();
         for node in nodes {
             let script = Script {
                 commands: vec![(text.clone().whole(), None)],
-                restore: self.left.states.get(&(node.state.name.clone(), None)).cloned(),
+                restore: self.state.states.get(&(node.state.name.clone(), None)).cloned(),
                 ..Script::default()
             };
             started.push((Session::start(self.cluster, &node.state.name, &script)?, node));
         }
 
         for (mut session, node) in started {
-            let Ended { end, lines, .. } = session.finish(Instant::now() + ASK);
+            let Ended { end, lines, .. } = session.finish(Instant::now() + SHELL_REPLY_TIMEOUT);
             node.answer =
                 lines.first().map_or_default(|line| self.line(block, line, false).compared());
             let (name, answer) = (&node.state.name, &node.answer);
@@ -123,7 +125,7 @@ impl Runner<'_> {
     }
 
     pub(super) fn timeline(&self, block: &Block, seen: &mut Seen) -> anyhow::Result<()> {
-        let lines = timeline::describe(&self.statuses(block), &self.left.events);
+        let lines = timeline::describe(&self.statuses(block), &self.state.events);
         let command = STATUS.to_owned();
         seen.steps.push(StepRecord { command, exit: 0, lines, ..StepRecord::default() });
         Ok(())
@@ -137,11 +139,11 @@ impl Runner<'_> {
     ) -> anyhow::Result<()> {
         let blocks = &self.chapter.blocks;
         let covered = clip.blocks(blocks, block).map_err(|problem| anyhow::anyhow!("{problem}"))?;
-        let observations = self.observed.clone().or_else(|| self.cluster.observations());
+        let observations = self.observations.clone().or_else(|| self.cluster.observations());
         let observations = observations.ok_or_else(|| {
             anyhow::anyhow!("the nodes were not observed from the start; run the chapter again")
         })?;
-        let times = &self.left.starts[covered.start..=covered.end];
+        let times = &self.state.starts[covered.start..=covered.end];
         let renaming = self.renaming(&covered);
         let mut lines = recording::lines(observations, &blocks[covered], times)?;
         for line in &mut lines {
@@ -165,7 +167,7 @@ impl Runner<'_> {
 
         let mut renaming = Vec::new();
         for (old, new) in
-            self.left.named_nodes.renaming(covered, &|word| text.contains(word), &free)
+            self.state.named_nodes.renaming(covered, &|word| text.contains(word), &free)
         {
             if old != new {
                 renaming.push((addresses::in_text(header, &old), addresses::in_text(header, &new)));
@@ -180,7 +182,7 @@ impl Runner<'_> {
         let run = |command: &str| {
             let limit = lab::STEP_LIMIT;
             let output = self.cluster.exec(&node, &format!("cd {HOME} && {command}"), limit)?;
-            in_time(&output, limit)?;
+            ensure_in_time(&output, limit)?;
             let lines = output.lines.iter().map(|line| self.cluster.generalise(line)).collect();
             anyhow::Ok(Output { lines, ..output })
         };

@@ -64,10 +64,10 @@ impl Runner<'_> {
         let Some(to) = &shown.to else { return Ok(()) };
         let text = str::from_utf8(&bytes).ok().filter(|_| record::is_text(&bytes));
         for node in self.nodes(block) {
-            let to = &self.filled(&self.with_values(to, &node)?);
+            let to = &self.fill_in_captures(&self.fill_in_placeholders(to, &node)?);
             if let Some(text) = text {
-                let text = self.cluster.localise(&self.with_values(text, &node)?);
-                let text = if is_inline { self.filled(&text) } else { text };
+                let text = self.cluster.localise(&self.fill_in_placeholders(text, &node)?);
+                let text = if is_inline { self.fill_in_captures(&text) } else { text };
                 self.save(&node, to, shown, &text)?;
             } else {
                 self.upload(&node, to, shown, &bytes)?;
@@ -99,7 +99,7 @@ impl Runner<'_> {
             }
         };
         if shown.saving != Saving::Whole {
-            self.left.edited_files.push(EditedFile {
+            self.state.edited_files.push(EditedFile {
                 block: self.index,
                 node: node.to_owned(),
                 path: to.to_owned(),

@@ -26,7 +26,7 @@ impl Runner<'_> {
         step: &Step,
         outputs: Vec<LabelledOutput>,
     ) -> Vec<LabelledOutput> {
-        let named = &self.left.named_nodes;
+        let named = &self.state.named_nodes;
         let written = step.expected.iter().filter(|line| console.labels.contains(line));
         let mut words = Vec::from_iter(written.map(|label| label.trim_suffix(':').to_owned()));
         let is_name = |word: &String| word != OTHERS && !node_values::is_value(word);

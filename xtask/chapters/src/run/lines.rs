@@ -4,8 +4,9 @@
 use anyhow::bail;
 
 use super::as_written::AsWritten;
+use super::ending::{Ended, Progress};
 use super::labels::LabelledOutput;
-use super::session::{self, Ended, Progress};
+use super::session;
 use super::{Runner, addresses};
 use crate::document::redact::Memory;
 use crate::document::{Block, Console, MaskedFailure, Step, colour, node_values, values};
@@ -59,9 +60,9 @@ impl Runner<'_> {
                     };
                     if capture.is_node {
                         let Some(node) = self.node_at(value) else { continue };
-                        self.left.named_nodes.capture(&capture.name, &node, self.index);
+                        self.state.named_nodes.capture(&capture.name, &node, self.index);
                     }
-                    self.left.captured.insert(capture.name.clone(), value.to_owned());
+                    self.state.captured.insert(capture.name.clone(), value.to_owned());
                     self.in_block.captured.insert(capture.name.clone());
                 }
             }
@@ -132,7 +133,7 @@ impl Runner<'_> {
             let node = nodes.get(index).cloned().unwrap_or_default();
             let written = self.as_written(block, step, &node, &elected)?;
             let mut lines = Vec::new();
-            for line in compare::essential(step, &one.lines) {
+            for line in compare::trim_output(step, &one.lines) {
                 lines.push(self.line_as(block, line, console.terminal.is_some(), written.as_ref()));
             }
             outputs.push(LabelledOutput { label: node, lines });
@@ -156,7 +157,7 @@ impl Runner<'_> {
             labelled.push(Line::label(label));
             labelled.extend_from_slice(lines);
         }
-        let fits = |lines: &[Line]| compare::fits(console, step, &compared(lines));
+        let fits = |lines: &[Line]| compare::output_matches(console, step, &compared(lines));
         let other = outputs.iter().find(|output| !fits(&output.lines));
         // A line like `db:` is output if each node prints it.
         if step.expected.is_empty() || (has_labels && (other.is_some() || fits(&labelled))) {
@@ -177,7 +178,7 @@ impl Runner<'_> {
     /// The captured nodes that an output names, each with its `${NAME}`. There are none if it also
     /// names another node, because it is then a list of members, which is the same in each run.
     fn elected_in(&self, ended: &[Ended]) -> Vec<(String, String)> {
-        let named = &self.left.named_nodes;
+        let named = &self.state.named_nodes;
         if named.is_empty() {
             return Vec::new();
         }
@@ -186,7 +187,7 @@ impl Runner<'_> {
 
         let mut elected = Vec::new();
         let mut elected_nodes = Vec::new();
-        for (name, value) in &self.left.captured {
+        for (name, value) in &self.state.captured {
             let (word, value) = (node_values::reference(name), self.cluster.generalise(value));
             if let Some(node) = named.node(&word).filter(|_| values::has_word(&text, &value)) {
                 elected_nodes.push(node.to_owned());
@@ -211,12 +212,12 @@ impl Runner<'_> {
         elected: &[(String, String)],
     ) -> anyhow::Result<Option<AsWritten>> {
         let text = step.expected.join("\n");
-        let mut values = self.values(&text, node)?;
-        let references = self.left.captured.keys().map(|name| node_values::reference(name));
+        let mut values = self.placeholders_in(&text, node)?;
+        let references = self.state.captured.keys().map(|name| node_values::reference(name));
         let used = references.filter(|word| text.contains(word));
         values.extend(used.map(|word| (word.clone(), word)));
         for (_, value) in &mut values {
-            *value = self.cluster.generalise(&self.filled(value));
+            *value = self.cluster.generalise(&self.fill_in_captures(value));
         }
 
         let captures = block.console().into_iter().flat_map(|console| &console.captures);
@@ -242,11 +243,11 @@ impl Runner<'_> {
     ) -> Line {
         let rules = &block.rules;
         let text = if has_colours { rules.safely_coloured(text) } else { colour::plain(text) };
-        let mut text = session::as_interactive(&self.cluster.generalise(&text));
+        let mut text = session::without_line_number(&self.cluster.generalise(&text));
         if let Some(written) = written {
             text = written.line(text.trim_end(), &|it| rules.line(it, &mut Memory::default()));
         }
-        Line::of(rules.pieces(text.trim_end(), &mut self.left.memory))
+        Line::of(rules.pieces(text.trim_end(), &mut self.state.memory))
     }
 }
 

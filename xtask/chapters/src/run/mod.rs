@@ -1,15 +1,26 @@
 //! Runs the blocks of a chapter on nodes, and returns what it has observed.
+//!
+//! A command parses a page, starts a [`Cluster`] of nodes for it, and calls [`chapter`]. The
+//! result, an [`Observed`], goes to [`crate::judge`], which decides whether the page passes. While
+//! it runs, the runner asks the judge only whether to repeat a block, or to stop.
+//!
+//! A page assumes a reader who keeps a terminal open, so each node has a *lasting shell* that keeps
+//! its directory and variables from block to block. These shells, the servers that they have
+//! started and the captured values make up the [`RunState`]. A copy of it is saved after each
+//! block, so that `write` and the tour can [`rewind`] and [`resume`] on the same nodes.
 
 mod addresses;
 mod answers;
 mod as_written;
 mod background;
+mod blocks;
 mod captured_values;
 pub(crate) mod cluster;
 mod commands;
 mod curl;
 mod daemons;
 mod dialogue;
+mod ending;
 mod figures;
 mod files;
 mod labels;
@@ -17,7 +28,9 @@ mod lines;
 mod machines;
 mod named_nodes;
 mod own_addresses;
+mod placeholders;
 pub(crate) mod requirements;
+mod script;
 mod session;
 mod shells;
 pub(crate) mod single;
@@ -29,29 +42,27 @@ mod units;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::ops::Range;
+use std::ops::{ControlFlow, Range};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 pub(crate) use self::cluster::{Cluster, Real};
 use self::named_nodes::NamedNodes;
 use self::session::Session;
 use self::single::Audience;
 use crate::document::redact::Memory;
-use crate::document::{Action, Block, Chapter, Mode, Place, values};
+use crate::document::{Action, Block, Chapter, Mode, Place};
 use crate::judge::{Policy, Stop, compare};
-use crate::project::checked;
 use crate::record::{InstalledPackage, Observed, Seen};
 use lab::Output;
-use lab::view::now_ms;
+use lab::view::{Observation, now_ms};
 
 /// The working directory of commands in a node.
 const HOME: &str = "/root";
-/// Time limit for an answer of a shell that is open already.
-const ASK: Duration = Duration::from_secs(10);
-
-/// See [`Policy::delayed`].
-const PAUSE: Duration = Duration::from_secs(3);
+/// Time limit for the reply of a shell that is open already.
+const SHELL_REPLY_TIMEOUT: Duration = Duration::from_secs(10);
+/// The pause before each block in [`Policy::delayed`].
+const SLOW_READER_PAUSE: Duration = Duration::from_secs(3);
 
 /// The settings and callbacks for running a chapter.
 pub(crate) struct Run<'a> {
@@ -68,198 +79,141 @@ pub(crate) struct Run<'a> {
     pub(crate) finished: &'a dyn Fn(&Block, &Seen),
 }
 
-/// The state that the runner carries from one block to the next.
-#[derive(Clone, Default)]
-pub(crate) struct Left {
-    memory: Memory,
-    /// The file in which the last shell of each node and user has saved its state.
-    states: BTreeMap<Seat, String>,
-    /// The lasting shells of a page.
-    shells: BTreeMap<Seat, Shared>,
-    /// The exit code of a page's last command on a terminal, until the lasting shell has taken over
-    /// the state of that command.
-    terminal_exits: BTreeMap<Seat, i64>,
-    /// The clients whose sessions a later block continues.
-    clients: Vec<dialogue::OpenClient>,
-    /// The background commands.
-    background: Vec<survival::Background>,
-    /// The jobs that commands have started with `&`.
-    jobs: Vec<survival::Job>,
-    daemons: daemons::Daemons,
-    units: units::Units,
-    /// What `append` and `replace` have changed, in their order.
-    edited_files: Vec<files::EditedFile>,
-    /// The values that `capture=` has extracted from command output, by name. Later commands refer
-    /// to such a value as `${NAME}`.
-    captured: BTreeMap<String, String>,
-    named_nodes: NamedNodes,
-    /// For timelines: the start (in Unix milliseconds) and the label of each visible `host` block.
-    events: Vec<(u64, String)>,
-    /// The time at which each block has begun, in Unix milliseconds.
-    starts: Vec<u64>,
-}
-
-/// A node, and a user unless it is root.
-type Seat = (String, Option<String>);
-
-/// A shell that several saved states know.
-type Shared = Arc<Mutex<Session>>;
-
-fn locked(shell: &Shared) -> MutexGuard<'_, Session> {
-    shell.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-impl Left {
-    /// The block with the nodes that its captured values name in this run.
-    pub(crate) fn resolve(&self, block: &Block, all: &[String]) -> anyhow::Result<Block> {
-        let mut resolved = self.named_nodes.resolve(block, all)?;
-        if let (Some(Mode::Stop { name, .. }), Place::Nodes(nodes)) =
-            (block.console().map(|console| &console.mode), &mut resolved.place)
-        {
-            // An event for a captured value may have ended the command on one of them.
-            let runs = |node: &String| self.background.iter().any(|command| command.is(name, node));
-            if nodes.iter().any(runs) {
-                nodes.retain(runs);
-            }
-        }
-        Ok(resolved)
-    }
-
-    /// Like [`Left::resolve`], for an event.
-    pub(crate) fn resolve_event(&self, event: &lab::Event) -> anyhow::Result<lab::Event> {
-        self.named_nodes.resolve_event(event)
-    }
-
-    /// A script that opens a shell with the directory and variables of this user's last block.
-    pub(crate) fn interactive(&self, node: &str, user: Option<&str>) -> String {
-        let state = self.states.get(&(node.to_owned(), user.map(str::to_owned)));
-        session::interactive(state.map(String::as_str), user)
-    }
-}
-
-/// Lets the next run continue at the block `first`, on the same nodes. Ends the servers that the
-/// later blocks have started, and undoes their `append` and `replace`. All other changes stay.
-pub(crate) fn go_back(
-    cluster: &dyn Cluster,
-    left: &mut Vec<Left>,
-    first: usize,
-) -> anyhow::Result<()> {
-    let Some(mut last) = left.drain(first.min(left.len())..).next_back() else { return Ok(()) };
-    last.end_servers(cluster, &(first..usize::MAX));
-    last.clients.iter().for_each(dialogue::OpenClient::kill);
-    if let Some(kept) = left.last_mut() {
-        kept.clients.clear();
-        // A shell stays only for its jobs. A new one starts from the state before the block.
-        last.shells.retain(|seat, _| last.jobs.iter().any(|job| job.seat == *seat));
-        (kept.shells, kept.background, kept.jobs) = (last.shells, last.background, last.jobs);
-    }
-
-    let mut undone = last.edited_files.iter().rev().filter(|file| file.block >= first);
-    undone.try_for_each(|file| file.restore(cluster))
-}
-
 /// Runs a chapter from its first block.
 pub(crate) fn chapter(chapter: &Chapter, cluster: &dyn Cluster, run: &Run<'_>) -> Observed {
     resume(chapter, cluster, run, &mut Vec::new(), None)
 }
 
-/// Continues a chapter at the first block that has not run yet. The parameter `left` is a list of
-/// the runner's saved states, one for each finished block. This function starts from the last state
-/// in the list, and appends a new state after each block.
+/// Continues a chapter at the first block that has not run yet.
+///
+/// `saved_states` has one entry for each finished block. The run starts from the last of them, and
+/// appends an entry after each further block.
 pub(crate) fn resume(
     chapter: &Chapter,
     cluster: &dyn Cluster,
     run: &Run<'_>,
-    left: &mut Vec<Left>,
+    saved_states: &mut Vec<RunState>,
     audience: Option<Arc<dyn Audience>>,
 ) -> Observed {
-    let mut runner = Runner::new(chapter, cluster, run, left.last().cloned().unwrap_or_default());
-    runner.audience = audience;
-    let mut observed = Observed::default();
-    let wanted = chapter.blocks.iter().enumerate().take(run.blocks.end);
-    let clip = |block: &Block| match &block.action {
-        Action::Recording(clip) => clip.blocks(&chapter.blocks, block).ok(),
-        _ => None,
-    };
-    let clips: Vec<Range<usize>> = chapter.blocks.iter().filter_map(clip).collect();
-    if left.is_empty() && chapter.header.machines.is_some() {
-        runner.watch_new_nodes();
-    }
-    if left.is_empty() && !clips.is_empty() {
-        cluster.record();
-    }
-    for (index, block) in wanted.skip(left.len()) {
-        if clips.iter().any(|clip| clip.end == index) {
-            runner.observed = cluster.observations();
+    let state = saved_states.last().cloned().unwrap_or_default();
+    let mut runner = Runner { audience, ..Runner::new(chapter, cluster, run, state) };
+
+    let recordings = recorded_ranges(chapter);
+    if saved_states.is_empty() {
+        if chapter.header.machines.is_some() {
+            runner.watch_new_nodes();
         }
-        runner.left.starts.push(now_ms());
+        if !recordings.is_empty() {
+            cluster.record();
+        }
+    }
+
+    let mut observed = Observed::default();
+    let blocks = chapter.blocks.iter().enumerate().take(run.blocks.end);
+    for (index, block) in blocks.skip(saved_states.len()) {
+        // A recording ends here, so it must not show the effects of this block.
+        if recordings.iter().any(|range| range.end == index) {
+            runner.observations = cluster.observations();
+        }
+        runner.state.starts.push(now_ms());
         if block.action.is_idle() {
-            left.push(runner.left.clone());
+            saved_states.push(runner.state.clone());
             continue;
         }
+
         (run.progress)(block);
         runner.index = index;
         if run.policy.delayed.contains(&index) {
-            std::thread::sleep(PAUSE);
+            std::thread::sleep(SLOW_READER_PAUSE);
         }
-        let seen = runner.block(block);
+        let seen = runner.run_block(block);
         (run.finished)(block, &seen);
-        left.push(runner.left.clone());
-        let has_failed = compare::has_failed(block, &seen);
-        let is_judged = index >= run.blocks.start;
-        // A later block is pointless after a failure, even if nobody compares it.
-        if !is_judged && !has_failed {
-            continue;
-        }
-        let stop = run.policy.ends_run(chapter, index, &seen);
-        if let (Action::Figure(_), [drawn]) = (&block.action, &seen.steps[..]) {
-            observed.figures.insert(block.span.0, drawn.lines.clone());
-        }
-        observed.seen.insert(index, seen);
-        let mut later = chapter.blocks.iter().take(run.blocks.end).skip(index + 1);
-        let next = later.find(|it| !it.action.is_idle()).filter(|_| !stop);
-        let next = next.map(|next| runner.resolve(next).unwrap_or_else(|_| next.clone()));
-        runner.report_units(next.as_ref(), &mut observed);
-        let has_died = runner.report_deaths(next.as_ref(), &mut observed);
-        if stop || runner.is_stuck || (has_died && run.policy.stop != Stop::Never) {
+        saved_states.push(runner.state.clone());
+
+        if runner.collect_result(block, seen, &mut observed).is_break() {
             break;
         }
     }
+
     let has_debian = chapter.header.machines.is_some() || chapter.header.debian.is_some();
     if run.policy.writes_output && has_debian {
-        let packages = installed_packages(cluster);
-        for seen in observed.seen.values_mut() {
-            seen.packages = Arc::clone(&packages);
-        }
+        note_installed_packages(cluster, &mut observed);
     }
     observed.logs = runner.logs();
-    observed.fired = runner.left.memory.fired.keys().cloned().collect();
+    observed.fired = runner.state.memory.fired.keys().cloned().collect();
     observed
 }
 
-/// The packages of all nodes. A node that is off, or has no dpkg, adds none.
-fn installed_packages(cluster: &dyn Cluster) -> Arc<[InstalledPackage]> {
+/// For each `recording` of a chapter, the positions of the blocks that it covers.
+fn recorded_ranges(chapter: &Chapter) -> Vec<Range<usize>> {
+    let range_of = |block: &Block| match &block.action {
+        Action::Recording(clip) => clip.blocks(&chapter.blocks, block).ok(),
+        _ => None,
+    };
+    chapter.blocks.iter().filter_map(range_of).collect()
+}
+
+/// Adds the packages of all nodes to each result. A node that is off, or has no dpkg, adds none.
+fn note_installed_packages(cluster: &dyn Cluster, observed: &mut Observed) {
     let mut packages = BTreeSet::new();
     let outputs = cluster::exec_on_each(cluster, &cluster.nodes(), "dpkg-query --show 2>/dev/null");
     for output in outputs.into_iter().flatten() {
         packages.extend(output.lines.iter().filter_map(|line| InstalledPackage::parse(line)));
     }
-    packages.into_iter().collect()
+
+    let packages: Arc<[InstalledPackage]> = packages.into_iter().collect();
+    for seen in observed.seen.values_mut() {
+        seen.packages = Arc::clone(&packages);
+    }
 }
 
+/// Lets the next run continue at the block `first`, on the same nodes.
+///
+/// Stops the servers that this block and later ones have started, and undoes their `append` and
+/// `replace`. All their other changes stay.
+pub(crate) fn rewind(
+    cluster: &dyn Cluster,
+    saved_states: &mut Vec<RunState>,
+    first: usize,
+) -> anyhow::Result<()> {
+    let Some(mut latest) = saved_states.drain(first.min(saved_states.len())..).next_back() else {
+        return Ok(());
+    };
+    latest.end_servers(cluster, &(first..usize::MAX));
+    for client in &latest.clients {
+        client.kill();
+    }
+
+    // Only the latest state knows which processes are still alive.
+    if let Some(restored) = saved_states.last_mut() {
+        restored.clients.clear();
+        // A shell stays only for its jobs. A new one starts from the state before the block.
+        latest.shells.retain(|seat, _| latest.jobs.iter().any(|job| job.seat == *seat));
+        restored.shells = latest.shells;
+        restored.background = latest.background;
+        restored.jobs = latest.jobs;
+    }
+
+    for file in latest.edited_files.iter().rev().filter(|file| file.block >= first) {
+        file.restore(cluster)?;
+    }
+    Ok(())
+}
+
+/// Runs the blocks of one chapter. The other files of this module add a group of methods each.
 struct Runner<'a> {
     chapter: &'a Chapter,
     cluster: &'a dyn Cluster,
     run: &'a Run<'a>,
-    left: Left,
+    state: RunState,
     in_block: InBlock,
-    /// What the cluster has shown up to the end of the latest recording.
-    observed: Option<Vec<lab::view::Observation>>,
-    /// The position of the block that runs.
+    /// The states of the cluster up to the end of the latest recording.
+    observations: Option<Vec<Observation>>,
+    /// The position of the running block.
     index: usize,
-    /// Whether a command of a page has not ended, or has ended its shell. Nothing can follow it.
+    /// Whether a command has not finished, or has closed its shell. No block can follow it.
     is_stuck: bool,
-    /// Watches the output arrive, in a tour or in `write`.
+    /// Receives each line of output as it arrives, in a tour or in `write`.
     audience: Option<Arc<dyn Audience>>,
 }
 
@@ -273,131 +227,155 @@ struct InBlock {
 }
 
 impl<'a> Runner<'a> {
-    fn new(chapter: &'a Chapter, cluster: &'a dyn Cluster, run: &'a Run<'a>, left: Left) -> Self {
+    fn new(
+        chapter: &'a Chapter,
+        cluster: &'a dyn Cluster,
+        run: &'a Run<'a>,
+        state: RunState,
+    ) -> Self {
         Runner {
             chapter,
             cluster,
             run,
-            left,
+            state,
             in_block: InBlock::default(),
-            observed: None,
+            observations: None,
             index: 0,
             is_stuck: false,
             audience: None,
         }
     }
 
+    /// Adds the result of the block that has just run to `observed`, together with the servers that
+    /// have failed meanwhile. Decides whether the run continues.
+    fn collect_result(
+        &mut self,
+        block: &Block,
+        seen: Seen,
+        observed: &mut Observed,
+    ) -> ControlFlow<()> {
+        // A block that only prepares the compared ones still counts if it fails, because the later
+        // blocks would be pointless.
+        let is_compared = self.index >= self.run.blocks.start;
+        if !is_compared && !compare::has_failed(block, &seen) {
+            return ControlFlow::Continue(());
+        }
+
+        let ends_run = self.run.policy.ends_run(self.chapter, self.index, &seen);
+        if let (Action::Figure(_), [drawn]) = (&block.action, &seen.steps[..]) {
+            observed.figures.insert(block.span.0, drawn.lines.clone());
+        }
+        observed.seen.insert(self.index, seen);
+
+        // The next block may stop servers on purpose, so this can be the last time to check them.
+        let next = if ends_run { None } else { self.next_block() };
+        self.report_units(next.as_ref(), observed);
+        let has_server_died = self.report_deaths(next.as_ref(), observed);
+
+        let ends_at_death = has_server_died && self.run.policy.stop != Stop::Never;
+        if ends_run || ends_at_death || self.is_stuck {
+            return ControlFlow::Break(());
+        }
+        ControlFlow::Continue(())
+    }
+
+    /// The next block that will run, with its nodes resolved if that is possible already.
+    fn next_block(&self) -> Option<Block> {
+        let mut later = self.chapter.blocks.iter().take(self.run.blocks.end).skip(self.index + 1);
+        let next = later.find(|block| !block.action.is_idle())?;
+        Some(self.resolve(next).unwrap_or_else(|_| next.clone()))
+    }
+
     fn resolve(&self, block: &Block) -> anyhow::Result<Block> {
-        self.left.resolve(block, &self.cluster.nodes())
+        self.state.resolve(block, &self.cluster.nodes())
     }
 
-    /// Runs a block as the page has written it.
-    fn block(&mut self, written: &Block) -> Seen {
-        let mut seen = Seen::default();
-        let block = &match self.resolve(written) {
-            Ok(block) => block,
-            Err(why) => return Seen { trouble: Some(why.to_string()), ..seen },
-        };
-        seen.place = written.place.depends_on_run().then(|| block.place_name());
-        self.release(block);
-        self.prepare_units(block);
-
-        let started = Instant::now();
-        if block.place == Place::Host && !block.hide {
-            self.left.events.push((now_ms(), block.label()));
-        }
-        let fired = self.left.memory.fired.clone();
-        match self.act(block, &mut seen) {
-            Ok(()) => self.left.named_nodes.follow(written, &self.cluster.nodes()),
-            Err(error) => seen.trouble = Some(format!("{error:#}")),
-        }
-        let more = |(name, count): (&String, &usize)| {
-            (fired.get(name) != Some(count)).then(|| name.clone())
-        };
-        seen.rules = self.left.memory.fired.iter().filter_map(more).collect();
-        seen.elapsed = started.elapsed();
-        seen.date = Some(checked::today());
-        self.watch_units(block);
-        seen
-    }
-
-    fn act(&mut self, block: &Block, seen: &mut Seen) -> anyhow::Result<()> {
-        if matches!(block.action, Action::Console(_) | Action::File(_)) {
-            self.left.named_nodes.check_running(&self.nodes(block))?;
-        }
-        match &block.action {
-            Action::Console(console) => self.commands(block, console, seen),
-            Action::Event { is_reset: true, .. } => self.reset(),
-            Action::Event { event, .. } => self.cluster.cause(event),
-            Action::Figure(figure) => self.figure(block, figure, seen),
-            Action::File(shown) => self.file(block, shown),
-            Action::Topology { .. } => self.topology(block, seen),
-            Action::Timeline { .. } => self.timeline(block, seen),
-            Action::Made { made, .. } => self.made(block, made, seen),
-            Action::Recording(clip) => self.recording(block, clip, seen),
-            Action::NotRun(_) | Action::Provenance | Action::Replay { .. } => Ok(()),
-        }
+    fn nodes(&self, block: &Block) -> Vec<String> {
+        block.place.nodes(&self.cluster.nodes())
     }
 
     /// Whether the running block shows no output yet, so that any output is right.
     fn is_new(&self) -> bool {
         self.run.policy.new.contains(&self.index)
     }
+}
 
-    /// Installs what notices the HTTP errors and the daemons on nodes without an agent.
-    fn watch_new_nodes(&self) {
-        let mut script = curl::install();
-        if self.chapter.header.has_systemd() {
-            script += &format!("; {}", daemons::install_reaper());
-        }
-        // A node that does not answer fails at its first block.
-        cluster::exec_on_each(self.cluster, &self.cluster.nodes(), &script);
-    }
+/// The state that the runner carries from one block to the next.
+#[derive(Clone, Default)]
+pub(crate) struct RunState {
+    /// The values that the redaction rules have masked so far, and how often each rule matched.
+    memory: Memory,
+    /// The file in which the last shell of each node and user has saved its state.
+    states: BTreeMap<Seat, String>,
+    /// The lasting shell of each node and user.
+    shells: BTreeMap<Seat, SharedShell>,
+    /// The exit code of a page's last command on a terminal, until the lasting shell has taken over
+    /// the state of that command.
+    terminal_exits: BTreeMap<Seat, i64>,
+    /// The clients whose sessions a later block continues.
+    clients: Vec<dialogue::OpenClient>,
+    /// The background commands.
+    background: Vec<survival::Background>,
+    /// The jobs that commands have started with `&`.
+    jobs: Vec<survival::Job>,
+    /// The servers that have detached from their shell.
+    daemons: daemons::Daemons,
+    /// The systemd units that exist, and those that blocks have started.
+    units: units::Units,
+    /// The files that `append` and `replace` have changed, in that order.
+    edited_files: Vec<files::EditedFile>,
+    /// The values that `capture=` has extracted from command output, by name. Later commands refer
+    /// to such a value as `${NAME}`.
+    captured: BTreeMap<String, String>,
+    /// The nodes that captured values stand for, and the nodes that are off.
+    named_nodes: NamedNodes,
+    /// For timelines: the start (in Unix milliseconds) and the label of each visible `host` block.
+    events: Vec<(u64, String)>,
+    /// The time at which each block has begun, in Unix milliseconds.
+    starts: Vec<u64>,
+}
 
-    /// Replaces the nodes.
-    fn reset(&mut self) -> anyhow::Result<()> {
-        let result = self.cluster.reset();
-        self.is_stuck = result.is_err();
-        result?;
-        self.watch_new_nodes();
-        Ok(())
-    }
+/// Identifies a shell by its node and its user. `None` is root.
+type Seat = (String, Option<String>);
 
-    /// Replaces each `${NAME}` in an argument with its captured value.
-    fn filled(&self, word: &str) -> String {
-        let fill = |word: String, (name, value): (&String, &String)| {
-            word.replace(&format!("${{{name}}}"), value)
-        };
-        self.left.captured.iter().fold(word.to_owned(), fill)
-    }
+/// A running shell. All saved states refer to the same process.
+type SharedShell = Arc<Mutex<Session>>;
 
-    /// The placeholders in `text`, each with its value on this node.
-    fn values(&self, text: &str, node: &str) -> anyhow::Result<Vec<(String, String)>> {
-        let header = &self.chapter.header;
-        let address = |node: &str| addresses::in_text(header, node);
-        let pairs = header.values.in_text(text, node, &address).map_err(anyhow::Error::msg)?;
-        Ok(pairs)
-    }
+fn locked(shell: &SharedShell) -> MutexGuard<'_, Session> {
+    shell.lock().unwrap_or_else(PoisonError::into_inner)
+}
 
-    /// Replaces the placeholders in `text`. Captured values stay as `${NAME}`.
-    fn with_values(&self, text: &str, node: &str) -> anyhow::Result<String> {
-        let pairs = self.values(text, node)?;
-        for (placeholder, value) in &pairs {
-            if let Some(name) = captured_values::missing(value, &self.left.captured) {
-                anyhow::bail!(
-                    "{placeholder} has no value yet; an earlier block must capture {name}"
-                );
+impl RunState {
+    /// Returns the block with the nodes that its captured values name in this run.
+    pub(crate) fn resolve(&self, block: &Block, cluster_nodes: &[String]) -> anyhow::Result<Block> {
+        let mut resolved = self.named_nodes.resolve(block, cluster_nodes)?;
+        if let Some(console) = block.console()
+            && let Mode::Stop { name, .. } = &console.mode
+            && let Place::Nodes(nodes) = &mut resolved.place
+        {
+            // An event for a captured value may have stopped the command on one of the nodes.
+            let still_runs =
+                |node: &String| self.background.iter().any(|command| command.is(name, node));
+            if nodes.iter().any(still_runs) {
+                nodes.retain(still_runs);
             }
         }
-        Ok(values::replace(text, &pairs))
+        Ok(resolved)
     }
 
-    fn nodes(&self, block: &Block) -> Vec<String> {
-        block.place.nodes(&self.cluster.nodes())
+    /// Like [`RunState::resolve`], for an event.
+    pub(crate) fn resolve_event(&self, event: &lab::Event) -> anyhow::Result<lab::Event> {
+        self.named_nodes.resolve_event(event)
+    }
+
+    /// A script that opens a shell with the directory and variables of this user's last block.
+    pub(crate) fn interactive(&self, node: &str, user: Option<&str>) -> String {
+        let state = self.states.get(&(node.to_owned(), user.map(str::to_owned)));
+        script::interactive(state.map(String::as_str), user)
     }
 }
 
-fn in_time(output: &Output, timeout: Duration) -> anyhow::Result<()> {
+fn ensure_in_time(output: &Output, timeout: Duration) -> anyhow::Result<()> {
     let limit = humantime::format_duration(timeout);
     anyhow::ensure!(!output.timed_out, "timed out after {limit}");
     Ok(())

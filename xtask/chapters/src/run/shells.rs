@@ -3,7 +3,9 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use super::session::{Ended, Progress, Script, Session};
+use super::ending::{Ended, Progress};
+use super::script::Script;
+use super::session::Session;
 use super::{Runner, Seat, locked};
 use crate::document::{Block, Console, Place, Step, attributes};
 use lab::Output;
@@ -26,8 +28,8 @@ impl Runner<'_> {
         let until = Instant::now() + console.timeout;
         if block.place == Place::Host {
             // The toolkit may restart any node. A new shell starts from the saved state, if any.
-            let jobs = &self.left.jobs;
-            self.left.shells.retain(|seat, _| jobs.iter().any(|job| job.seat == *seat));
+            let jobs = &self.state.jobs;
+            self.state.shells.retain(|seat, _| jobs.iter().any(|job| job.seat == *seat));
             Ok(vec![ended(self.on_host(step, console.timeout)?)])
         } else if console.terminal.is_some() {
             self.on_terminals(block, console, step, until)
@@ -41,7 +43,7 @@ impl Runner<'_> {
         // Captured values need no quoting here, because no shell is involved.
         let words = attributes::split(&self.cluster.localise(&step.command)).unwrap_or_default();
         let words = words.get(2..).unwrap_or_default().iter();
-        let words = Vec::from_iter(words.map(|word| self.filled(word)));
+        let words = Vec::from_iter(words.map(|word| self.fill_in_captures(word)));
         self.cluster.host(&words, limit, &|line| self.tell(|audience| audience.line("", line)))
     }
 
@@ -65,7 +67,7 @@ impl Runner<'_> {
                 // debconf then asks in plain lines too.
                 is_dumb: !console.answers.is_empty(),
                 has_echo: !console.answers.is_empty(),
-                last_exit: self.left.terminal_exits.get(&seat).copied().unwrap_or_default(),
+                last_exit: self.state.terminal_exits.get(&seat).copied().unwrap_or_default(),
                 ..self.script(&node, console, std::slice::from_ref(step))?
             };
             started.push((self.start_shell(&node, &script)?, seat, save));
@@ -76,8 +78,8 @@ impl Runner<'_> {
             let ended = finish(&mut shell, until);
             self.keep_answers(&seat.0, &shell);
             if let Progress::Done(code) = ended.end {
-                self.left.terminal_exits.insert(seat.clone(), code);
-                self.left.states.insert(seat, save);
+                self.state.terminal_exits.insert(seat.clone(), code);
+                self.state.states.insert(seat, save);
             } else {
                 self.is_stuck = true;
             }
@@ -94,32 +96,32 @@ impl Runner<'_> {
         until: Instant,
     ) -> anyhow::Result<Vec<Ended>> {
         // A node may have restarted since the last command.
-        self.left.shells.retain(|_, shell| locked(shell).peek(Instant::now()).is_none());
+        self.state.shells.retain(|_, shell| locked(shell).peek(Instant::now()).is_none());
         let mut entered = Vec::new();
         for node in self.nodes(block) {
             let (command, seat) = (self.command(step, &node)?.whole(), self.seat(&node, console));
-            if !self.left.shells.contains_key(&seat) {
-                let state = self.left.states.get(&seat).map(String::as_str);
-                let shell = Session::lasting(self.cluster, &node, seat.1.as_deref(), state)?;
-                self.left.shells.insert(seat.clone(), Arc::new(Mutex::new(shell)));
+            if !self.state.shells.contains_key(&seat) {
+                let state = self.state.states.get(&seat).map(String::as_str);
+                let shell = Session::start_lasting(self.cluster, &node, seat.1.as_deref(), state)?;
+                self.state.shells.insert(seat.clone(), Arc::new(Mutex::new(shell)));
             }
-            if let Some(code) = self.left.terminal_exits.remove(&seat) {
-                let state = self.left.states.get(&seat).map(String::as_str);
-                locked(&self.left.shells[&seat]).take_over(state, seat.1.as_deref(), code);
+            if let Some(code) = self.state.terminal_exits.remove(&seat) {
+                let state = self.state.states.get(&seat).map(String::as_str);
+                locked(&self.state.shells[&seat]).take_over(state, seat.1.as_deref(), code);
             }
             let save = self.state_file(&seat);
-            locked(&self.left.shells[&seat]).enter(&command, console.stderr, &save);
-            locked(&self.left.shells[&seat]).echo = self.echo(&node);
+            locked(&self.state.shells[&seat]).enter(&command, console.stderr, &save);
+            locked(&self.state.shells[&seat]).echo = self.echo(&node);
             entered.push((seat, save));
         }
         let mut all = Vec::new();
         for (seat, save) in entered {
-            let ended = finish(&mut locked(&self.left.shells[&seat]), until);
+            let ended = finish(&mut locked(&self.state.shells[&seat]), until);
             if matches!(ended.end, Progress::Done(_)) {
-                self.left.states.insert(seat, save);
+                self.state.states.insert(seat, save);
             } else {
                 self.is_stuck = true;
-                self.left.shells.remove(&seat);
+                self.state.shells.remove(&seat);
             }
             all.push(ended);
         }
@@ -141,7 +143,7 @@ impl Runner<'_> {
             found.is_ok_and(|output| output.exit != 0)
         };
         if is_optional
-            && !self.left.shells.contains_key(&seat)
+            && !self.state.shells.contains_key(&seat)
             && console.user().is_some_and(is_missing)
         {
             return (seat.0, None);
@@ -167,7 +169,7 @@ impl Runner<'_> {
             commands: steps.iter().map(command).collect::<anyhow::Result<_>>()?,
             stderr: console.stderr,
             terminal: console.terminal,
-            restore: self.left.states.get(&seat).cloned(),
+            restore: self.state.states.get(&seat).cloned(),
             answers: self.in_block.answers.get(node).cloned().unwrap_or_default(),
             user: seat.1,
             ..Script::default()

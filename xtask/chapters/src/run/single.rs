@@ -3,8 +3,10 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::session::{Progress, Script, Session};
-use super::{Cluster, Left, Run, Runner};
+use super::ending::Progress;
+use super::script::Script;
+use super::session::Session;
+use super::{Cluster, Run, RunState, Runner};
 use crate::document::{Block, Chapter};
 use crate::record::Seen;
 
@@ -49,17 +51,17 @@ pub(crate) fn block(
     block: &Block,
     cluster: &dyn Cluster,
     run: &Run<'_>,
-    left: &mut Left,
+    state: &mut RunState,
     audience: Arc<dyn Audience>,
 ) -> Seen {
     // An earlier run of the block may still occupy a port.
-    left.end_servers(cluster, &run.blocks);
+    state.end_servers(cluster, &run.blocks);
 
-    let mut runner = Runner::new(chapter, cluster, run, std::mem::take(left));
+    let mut runner = Runner::new(chapter, cluster, run, std::mem::take(state));
     runner.index = run.blocks.start;
     runner.audience = Some(audience);
-    let seen = runner.block(block);
-    *left = runner.left;
+    let seen = runner.run_block(block);
+    *state = runner.state;
     seen
 }
 

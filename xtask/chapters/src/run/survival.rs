@@ -5,8 +5,9 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use super::session::{Ended, Progress, Session};
-use super::{ASK, Cluster, Left, Runner, Seat, Shared, locked};
+use super::ending::{Ended, Progress};
+use super::session::Session;
+use super::{Cluster, RunState, Runner, SHELL_REPLY_TIMEOUT, Seat, SharedShell, locked};
 use crate::document::syntax::Command;
 use crate::document::{Block, Console, MaskedFailure, Step, colour};
 use crate::judge::http;
@@ -24,7 +25,7 @@ const ADVICE: &str = "correct its command; if it may end, add the word `lenient`
 pub(super) struct Background {
     name: String,
     node: String,
-    pub(super) session: Shared,
+    pub(super) session: SharedShell,
     /// The position of its block.
     block: usize,
     /// The lines that blocks have taken from the session.
@@ -74,7 +75,7 @@ pub(super) struct Job {
     is_watched: bool,
 }
 
-impl Left {
+impl RunState {
     /// Reads what the background commands have printed. Returns whether one of them still runs.
     pub(crate) fn read_background(&self) -> bool {
         let mut runs = false;
@@ -106,19 +107,19 @@ impl Left {
 impl Runner<'_> {
     /// Forgets the processes that this block is about to end.
     pub(super) fn release(&mut self, block: &Block) {
-        self.left.shells.retain(|(node, _), _| !clears(block, node));
-        self.left.jobs.retain(|job| !clears(block, &job.seat.0));
-        self.left.clients.retain(|client| !clears(block, &client.seat.0));
-        if self.left.background.is_empty() && self.left.jobs.is_empty() {
+        self.state.shells.retain(|(node, _), _| !clears(block, node));
+        self.state.jobs.retain(|job| !clears(block, &job.seat.0));
+        self.state.clients.retain(|client| !clears(block, &client.seat.0));
+        if self.state.background.is_empty() && self.state.jobs.is_empty() {
             return;
         }
         let asks = may_ask(block);
-        for command in &mut self.left.background {
+        for command in &mut self.state.background {
             command.is_watched &= !may_end(self.chapter, block, &command.node);
             command.is_asked |= asks;
             command.is_stopped |= clears(block, &command.node);
         }
-        self.left.jobs.iter_mut().for_each(|job| job.is_watched &= !asks);
+        self.state.jobs.iter_mut().for_each(|job| job.is_watched &= !asks);
     }
 
     /// Notes the jobs that a command has started.
@@ -138,7 +139,7 @@ impl Runner<'_> {
         for (node, one) in self.nodes(block).iter().zip(ended) {
             for sign in &one.signs {
                 let Sign::Job(pid) = *sign else { continue };
-                self.left.jobs.push(Job {
+                self.state.jobs.push(Job {
                     seat: self.seat(node, console),
                     pid,
                     block: self.index,
@@ -155,13 +156,13 @@ impl Runner<'_> {
     pub(super) fn report_deaths(&mut self, next: Option<&Block>, observed: &mut Observed) -> bool {
         let troubles = |all: &Observed| all.seen.values().filter(|it| it.trouble.is_some()).count();
         let before = troubles(observed);
-        for at in 0..self.left.background.len() {
-            if self.left.background[at].is_watched {
+        for at in 0..self.state.background.len() {
+            if self.state.background[at].is_watched {
                 self.report_background(at, next, observed);
             }
         }
         // Each look costs a command, so it waits for the last moment.
-        if self.left.jobs.iter().any(|job| job.is_watched) && next.is_none_or(may_ask) {
+        if self.state.jobs.iter().any(|job| job.is_watched) && next.is_none_or(may_ask) {
             self.report_jobs(observed);
         }
         self.report_daemons(next, observed);
@@ -181,16 +182,18 @@ impl Runner<'_> {
     }
 
     fn report_background(&mut self, at: usize, next: Option<&Block>, observed: &mut Observed) {
-        let (chapter, command) = (self.chapter, self.left.background[at].clone());
+        let (chapter, command) = (self.chapter, self.state.background[at].clone());
         let mut session = locked(&command.session);
         let mut until = Instant::now();
         if next.is_none_or(|it| may_end(self.chapter, it, &command.node) || may_ask(it)) {
-            until = session.wait_for_start(until + ASK).map_or(until, |start| start + TRIAL);
+            until = session
+                .wait_for_start(until + SHELL_REPLY_TIMEOUT)
+                .map_or(until, |start| start + TRIAL);
         }
         let Some(Progress::Done(code) | Progress::Exited(Some(code))) = session.peek(until) else {
             return;
         };
-        self.left.background[at].is_watched = false;
+        self.state.background[at].is_watched = false;
         let (block, name) = (&chapter.blocks[command.block], &command.name);
         let Some(step) = steps(block).last() else { return };
         let stop = chapter.blocks[command.block..].iter().find_map(|it| stop_of(it, name));
@@ -236,8 +239,8 @@ impl Runner<'_> {
     }
 
     fn report_jobs(&mut self, observed: &mut Observed) {
-        for at in 0..self.left.jobs.len() {
-            let job = self.left.jobs[at].clone();
+        for at in 0..self.state.jobs.len() {
+            let job = self.state.jobs[at].clone();
             if !job.is_watched {
                 continue;
             }
@@ -247,10 +250,10 @@ impl Runner<'_> {
             if !answer.is_ok_and(|it| matches!(it.exit, 1 | 2)) {
                 continue;
             }
-            self.left.jobs[at].is_watched = false;
+            self.state.jobs[at].is_watched = false;
             let (mut code, mut output) = (None, Vec::new());
-            if let Some(mut shell) = self.left.shells.get(&job.seat).map(locked) {
-                code = shell.exit_of_job(job.pid, Instant::now() + ASK);
+            if let Some(mut shell) = self.state.shells.get(&job.seat).map(locked) {
+                code = shell.exit_of_job(job.pid, Instant::now() + SHELL_REPLY_TIMEOUT);
                 output.extend(
                     shell.between.iter().map(|it| self.cluster.generalise(&colour::plain(it))),
                 );
@@ -262,7 +265,7 @@ impl Runner<'_> {
             if !is_right {
                 // One masked failure stands for all jobs of a command.
                 let is_same = |it: &&mut Job| it.step == job.step && it.seat == job.seat;
-                self.left.jobs.iter_mut().filter(is_same).for_each(|it| it.is_watched = false);
+                self.state.jobs.iter_mut().filter(is_same).for_each(|it| it.is_watched = false);
                 let code = code.map(|code| format!(" with exit code {code}")).unwrap_or_default();
                 let text = format!("the job of this command has ended on {}{code}", job.seat.0);
                 let masked_failure =
@@ -275,13 +278,13 @@ impl Runner<'_> {
     /// All that the servers have printed, by the name of a log file.
     pub(super) fn logs(&self) -> BTreeMap<String, Vec<String>> {
         let mut logs: BTreeMap<String, Vec<String>> = BTreeMap::new();
-        for command in &self.left.background {
+        for command in &self.state.background {
             let mut session = locked(&command.session);
             session.peek(Instant::now());
             let log = logs.entry(format!("{}.{}", command.node, command.name)).or_default();
             log.extend(command.shown.iter().chain(&session.lines).map(|it| colour::plain(it)));
         }
-        for ((node, _), shell) in &self.left.shells {
+        for ((node, _), shell) in &self.state.shells {
             let mut shell = locked(shell);
             shell.set_aside();
             let log = logs.entry(format!("{node}.jobs")).or_default();

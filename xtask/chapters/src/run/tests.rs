@@ -549,7 +549,7 @@ fn going_back_undoes_the_edit_of_a_file() {
         let mut left = Vec::new();
         let page = saving_page(how, "a = 1\n");
         super::resume(&page, &cluster, &run_of(&|_| {}), &mut left, None);
-        super::go_back(&cluster, &mut left, 0).unwrap();
+        super::rewind(&cluster, &mut left, 0).unwrap();
         assert_eq!(last_upload(&cluster), "a = 0\n", "{how}");
     }
 }

@@ -52,17 +52,17 @@ impl Units {
 impl Runner<'_> {
     /// Before a block: forgets the units that it may end, and learns which ones are there.
     pub(super) fn prepare_units(&mut self, block: &Block) {
-        if self.left.units.are_disturbed_by(block) {
-            self.left.units.started.clear();
+        if self.state.units.are_disturbed_by(block) {
+            self.state.units.started.clear();
         }
         if matches!(block.action, Action::Event { .. }) {
-            self.left.units.known.clear();
+            self.state.units.known.clear();
         }
         for node in self.nodes_with_units(block) {
-            if !self.left.units.known.contains_key(&node)
+            if !self.state.units.known.contains_key(&node)
                 && let Some(all) = self.units_of(&node, "*")
             {
-                self.left.units.known.insert(node, all);
+                self.state.units.known.insert(node, all);
             }
         }
     }
@@ -71,7 +71,7 @@ impl Runner<'_> {
     pub(super) fn watch_units(&mut self, block: &Block) {
         for node in self.nodes_with_units(block) {
             let Some(all) = self.units_of(&node, "*") else { continue };
-            let Units { known, started } = &mut self.left.units;
+            let Units { known, started } = &mut self.state.units;
             let Some(before) = known.insert(node.clone(), all.clone()) else { continue };
 
             for unit in all {
@@ -94,10 +94,10 @@ impl Runner<'_> {
 
     /// Reports the units that do not work, if this is the last moment for that.
     pub(super) fn report_units(&mut self, next: Option<&Block>, observed: &mut Observed) {
-        if next.is_some_and(|next| !self.left.units.are_disturbed_by(next)) {
+        if next.is_some_and(|next| !self.state.units.are_disturbed_by(next)) {
             return;
         }
-        let mut undecided = std::mem::take(&mut self.left.units.started);
+        let mut undecided = std::mem::take(&mut self.state.units.started);
         undecided.retain(|Started { block, node, unit, .. }| {
             !unit.names.iter().any(|name| units::may_fail(self.chapter, *block, node, name))
         });

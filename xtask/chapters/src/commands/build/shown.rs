@@ -42,7 +42,7 @@ pub(crate) fn differing(
 
     let blocks = || chapter.own_blocks().filter(|block| chapter.redraws(block));
     let steps = |block: &Block| -> &[StepRecord] {
-        record.of(block).map(|one| one.steps.as_slice()).unwrap_or_default()
+        record.of_block(block).map(|one| one.steps.as_slice()).unwrap_or_default()
     };
     let wanted: Vec<(&Block, Text)> = blocks()
         .flat_map(|block| {

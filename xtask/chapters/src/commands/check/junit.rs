@@ -156,7 +156,7 @@ mod tests {
         };
         let seen = |step| Seen { steps: vec![step], ..Seen::default() };
         let (one, two) = (seen(step("one", "2 > 1 \u{1b}[1m")), seen(step("two", "same")));
-        trial.drifts.extend(compare::run(&page.chapter, &page.chapter.blocks[0], &one));
+        trial.drifts.extend(compare::find_drift(&page.chapter, &page.chapter.blocks[0], &one));
         trial.observed.seen.extend([(0, one), (1, two)]);
         let report = report(&[trial]);
         for part in [

@@ -1,5 +1,12 @@
-//! Implements `check`: runs each chapter on new nodes, and compares it with its text and its
-//! record.
+//! Implements `check`, which takes each page to its verdict.
+//!
+//! The caller has selected and parsed the pages. Each chapter then runs on new nodes, and is
+//! compared with its text and with its *record*, the output that `accept` has stored in
+//! `verified/`. The result is a `Trial`, and each difference in it is a `Drift`. A chapter that
+//! has passed before is skipped if nothing that it depends on has changed.
+//!
+//! If a whole book passes, it gets a `Stamp`, which tells readers when and with which programs
+//! the book was last verified.
 
 mod junit;
 mod pages;
@@ -9,6 +16,7 @@ mod summary;
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::path::Path;
 use std::process::ExitCode;
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
@@ -30,7 +38,8 @@ use crate::run::requirements::{self, Machine};
 use lab::paths::Exit;
 use lab::ui::Ui;
 
-/// Checks these pages. `is_whole_book` says that the user has not chosen among the chapters.
+/// Checks `pages`, and prints a summary. `is_whole_book` says that the user has not chosen among
+/// the chapters.
 pub fn run(
     project: &Project,
     pages: &[Page],
@@ -39,12 +48,10 @@ pub fn run(
 ) -> anyhow::Result<ExitCode> {
     let started = Instant::now();
     let is_whole_book = is_whole_book && project.is_book();
+
+    // Running the chapters takes minutes, so everything that can fail quickly comes first.
     if let Some(file) = &options.junit {
-        project.limit().check_result(file)?;
-        // Check now that the JUnit file is writable, because running the chapters takes minutes. Do
-        // not truncate the file: the old results should stay until there are new ones.
-        let opened = fs::OpenOptions::new().create(true).append(true).open(file);
-        opened.with_context(|| format!("cannot write {}", file.display()))?;
+        ensure_writable(project, file)?;
     }
     if is_whole_book {
         report::unlisted(project, &documents::all(project)?)?;
@@ -52,52 +59,77 @@ pub fn run(
     trial::prepare(project, pages, options)?;
 
     let check = Check::new(project, pages, options)?;
-    let (all, second) = second_try::rounds(pages, options, &|page| check.chapter(page))?;
+    let (trials, passed_on_retry) =
+        second_try::rounds(pages, options, &|page| check.check_chapter(page))?;
 
     if let Some(file) = &options.junit {
-        fs::write(file, junit::report(&all))?;
+        fs::write(file, junit::report(&trials))?;
     }
-    let mut has_passed = summary::print(project, &all, &second, options.json, started.elapsed());
-    let has_run_all = all.iter().all(|trial| trial.lacking.is_none());
-    if !has_run_all && std::env::var_os("CI").is_some() {
+    let mut has_passed =
+        summary::print(project, &trials, &passed_on_retry, options.json, started.elapsed());
+
+    let has_run_all = trials.iter().all(|trial| trial.lacking.is_none());
+    if !has_run_all && is_ci() {
         eprintln!("error: this machine cannot run some chapters, but in CI all chapters must run");
         has_passed = false;
     }
-    if is_whole_book && check.has_all_blocks && has_run_all {
-        has_passed &= check.whole_book(&all, has_passed && options.skip.is_empty())?;
+
+    let covers_every_block = is_whole_book && check.has_all_blocks && has_run_all;
+    if covers_every_block {
+        let have_all_passed = has_passed && options.skip.is_empty();
+        has_passed &= check.finish_book(&trials, have_all_passed)?;
     }
     Ok(if has_passed { ExitCode::SUCCESS } else { ExitCode::from(Exit::FAILED) })
 }
 
-/// What the chapters of one check share.
+/// Fails if the result file cannot be written. The old results stay until there are new ones.
+fn ensure_writable(project: &Project, file: &Path) -> anyhow::Result<()> {
+    project.limit().check_result(file)?;
+    let opened = fs::OpenOptions::new().create(true).append(true).open(file);
+    opened.with_context(|| format!("cannot write {}", file.display()))?;
+    Ok(())
+}
+
+fn is_ci() -> bool {
+    std::env::var_os("CI").is_some()
+}
+
+/// The state that the chapters of one check share. Several of them may run at the same time.
 struct Check<'a> {
     project: &'a Project,
     options: &'a Options,
     /// Whether each chapter is compared from its first block to its last.
     has_all_blocks: bool,
+    /// The features of this machine. They are probed only if a chapter needs one.
     machine: Machine,
-    /// The digest of the toolkit's program.
-    toolkit: String,
+    /// The digest of the toolkit's program, which is part of the cache key.
+    toolkit_digest: String,
+    /// Collects the versions of the programs on the nodes.
     stamp: Mutex<Stamp>,
 }
 
 impl<'a> Check<'a> {
     fn new(project: &'a Project, pages: &[Page], options: &'a Options) -> anyhow::Result<Self> {
-        let has_needs = pages.iter().any(|page| !needs(page).is_empty());
-        let toolkit = lab::surroundings::get().toolkit.as_ref().filter(|_| project.is_book());
         let stamp = if project.is_book() { stamp::begin(project) } else { Stamp::default() };
+        let has_needs = pages.iter().any(|page| !needed_features(page).is_empty());
+        let machine = if has_needs { requirements::ask()? } else { Machine::default() };
+        let toolkit = match &lab::surroundings::get().toolkit {
+            Some(program) if project.is_book() => fs::read(program)?,
+            _ => Vec::new(),
+        };
+
         Ok(Check {
             project,
             options,
             has_all_blocks: options.block.is_none() && options.from_block.is_none(),
-            machine: if has_needs { requirements::ask()? } else { Machine::default() },
-            toolkit: document::sum(&toolkit.map(fs::read).transpose()?.unwrap_or_default()),
+            machine,
+            toolkit_digest: document::sum(&toolkit),
             stamp: Mutex::new(stamp),
         })
     }
 
     /// Checks one chapter, and prints its differences.
-    fn chapter(&self, page: &Page) -> anyhow::Result<Trial> {
+    fn check_chapter(&self, page: &Page) -> anyhow::Result<Trial> {
         let Check { project, options, .. } = *self;
         let logs = project.logs(&page.chapter.name);
         let mut trial = second_try::keep_going(page, &logs, options, self.skip_or_run(page))?;
@@ -113,6 +145,7 @@ impl<'a> Check<'a> {
         Ok(trial)
     }
 
+    /// Runs a chapter, unless its result is cached or this machine cannot run it.
     fn skip_or_run(&self, page: &Page) -> anyhow::Result<Trial> {
         let Check { project, options, .. } = *self;
         let chapter = &page.chapter;
@@ -121,29 +154,52 @@ impl<'a> Check<'a> {
             _ => requirements::image(project, chapter, Ui::new(options.json, options.jobs > 1))?,
         };
 
-        let key = self.cache_key(chapter, &image);
-        // CI must not rely on the results of earlier runs.
-        let may_skip = key.is_some() && !options.no_cache && std::env::var_os("CI").is_none();
-        if let Some(known) =
-            checked::current(project, chapter).filter(|it| may_skip && it.key == key)
-            && outdated(project, &Trial::idle(page))?.is_empty()
-        {
+        let cache_key = self.cache_key(chapter, &image);
+        if let Some(trial) = self.cached_trial(page, cache_key.as_deref())? {
             note(options, &format!("chapter {}  unchanged since it last passed", chapter.name));
-            let Note { fired, daemons, pictures, circumstances, .. } = known;
-            let observed = Observed { fired, daemons, figures: pictures, ..Observed::default() };
-            let circumstances = Some(circumstances);
-            return Ok(Trial { known: true, observed, circumstances, ..Trial::idle(page) });
+            return Ok(trial);
         }
-        if let Some(why) = lacking(page, &self.machine) {
+        if let Some(why) = missing_feature(page, &self.machine) {
             note(options, &format!("chapter {}  not run here: {why}", chapter.name));
             return Ok(Trial { lacking: Some(why), ..Trial::idle(page) });
         }
+        self.run_chapter(page, cache_key)
+    }
 
-        self.run(page, key)
+    /// The key under which a pass is cached. `None` if this run says nothing about the next one.
+    fn cache_key(&self, chapter: &Chapter, image: &str) -> Option<String> {
+        let machines = chapter.header.machines.as_ref();
+        let has_internet = machines.is_some_and(|machines| machines.internet);
+        let is_one_full_run = self.has_all_blocks && self.options.repeat <= 1;
+        if has_internet || !is_one_full_run || !self.project.is_book() {
+            return None;
+        }
+        Some(checked::key(self.project, chapter, image, &self.toolkit_digest))
+    }
+
+    /// The result of an earlier pass with the same cache key, if this check may rely on it.
+    fn cached_trial(&self, page: &Page, cache_key: Option<&str>) -> anyhow::Result<Option<Trial>> {
+        let Some(last_pass) = checked::current(self.project, &page.chapter) else {
+            return Ok(None);
+        };
+        // CI must not rely on the results of earlier runs.
+        let may_use_cache = !self.options.no_cache && !is_ci();
+        let has_same_key = cache_key.is_some() && last_pass.key.as_deref() == cache_key;
+        if !may_use_cache || !has_same_key {
+            return Ok(None);
+        }
+        if !drifts_from_record(self.project, &Trial::idle(page))?.is_empty() {
+            return Ok(None);
+        }
+
+        let Note { fired, daemons, pictures, circumstances, .. } = last_pass;
+        let observed = Observed { fired, daemons, figures: pictures, ..Observed::default() };
+        let circumstances = Some(circumstances);
+        Ok(Some(Trial { known: true, observed, circumstances, ..Trial::idle(page) }))
     }
 
     /// Runs a chapter, compares it with its record, and notes whether it has passed.
-    fn run(&self, page: &Page, key: Option<String>) -> anyhow::Result<Trial> {
+    fn run_chapter(&self, page: &Page, cache_key: Option<String>) -> anyhow::Result<Trial> {
         let Check { project, options, .. } = *self;
         let chapter = &page.chapter;
         let inputs = checked::inputs(project, chapter);
@@ -159,53 +215,58 @@ impl<'a> Check<'a> {
             Ok(())
         });
         if let Ok(trial) = &mut result {
-            trial.drifts.extend(outdated(project, trial)?);
+            trial.drifts.extend(drifts_from_record(project, trial)?);
         }
 
-        let passed = result.as_ref().ok().filter(|trial| trial.drifts.is_empty());
-        let note = passed.map(|trial| Note {
-            inputs,
-            circumstances: trial.circumstances.clone().unwrap_or_default(),
-            daemons: trial.observed.daemons.clone(),
-            pictures: trial.observed.figures.clone(),
-            key: key.filter(|_| trial.warnings.is_empty()),
-            fired: trial.observed.fired.clone(),
-        });
-        if self.has_all_blocks || note.is_none() {
-            checked::save(project, chapter, note);
+        match &result {
+            Ok(trial) if trial.drifts.is_empty() => {
+                // A pass of only some blocks says nothing about the chapter.
+                if self.has_all_blocks {
+                    checked::save(project, chapter, Some(note_of_pass(trial, inputs, cache_key)));
+                }
+            }
+            // Any failure invalidates an earlier pass.
+            _ => checked::save(project, chapter, None),
         }
         result
     }
 
-    /// `None` if the result of this run says nothing about the next one.
-    fn cache_key(&self, chapter: &Chapter, image: &str) -> Option<String> {
-        let Check { project, options, .. } = *self;
-        let has_internet = chapter.header.machines.as_ref().is_some_and(|it| it.internet);
-        if has_internet || !project.is_book() || !self.has_all_blocks || options.repeat > 1 {
-            return None;
+    /// Checks the book as a whole, and returns whether it passes. If all chapters have passed too,
+    /// stamps the book.
+    fn finish_book(self, trials: &[Trial], have_all_passed: bool) -> anyhow::Result<bool> {
+        // After a failure, a redaction rule may be unused only because its block did not run.
+        let fired_rules = trials.iter().flat_map(|trial| &trial.observed.fired).collect();
+        let errors = errors_of_book(self.project, have_all_passed.then_some(&fired_rules))?;
+        for error in &errors {
+            eprintln!("error: {error}");
         }
-
-        Some(checked::key(project, chapter, image, &self.toolkit))
-    }
-
-    /// Returns whether the book passes as a whole. If all chapters have passed too, stamps it.
-    fn whole_book(self, all: &[Trial], have_all_passed: bool) -> anyhow::Result<bool> {
-        let fired = all.iter().flat_map(|trial| &trial.observed.fired).collect();
-        let wrong = overall(self.project, have_all_passed.then_some(&fired))?;
-        wrong.iter().for_each(|wrong| eprintln!("error: {wrong}"));
 
         // The stamp of quorate's own book names the programs of its nodes, so these must have run.
-        let is_complete = !self.project.is_own() || all.iter().all(|trial| !trial.known);
-        if have_all_passed && wrong.is_empty() && is_complete {
+        let is_stamp_complete = !self.project.is_own() || trials.iter().all(|trial| !trial.known);
+        if have_all_passed && errors.is_empty() && is_stamp_complete {
             let stamp = self.stamp.into_inner().unwrap_or_else(PoisonError::into_inner);
-            stamp::finish(self.project, stamp, all)?;
+            stamp::finish(self.project, stamp, trials)?;
         }
-        Ok(wrong.is_empty())
+        Ok(errors.is_empty())
     }
 }
 
-/// How a chapter, its files and its new figures differ from its record, apart from failed blocks.
-fn outdated(project: &Project, trial: &Trial) -> anyhow::Result<Vec<Drift>> {
+/// Describes a passed chapter for later checks, and for the build.
+fn note_of_pass(trial: &Trial, inputs: String, cache_key: Option<String>) -> Note {
+    Note {
+        inputs,
+        circumstances: trial.circumstances.clone().unwrap_or_default(),
+        daemons: trial.observed.daemons.clone(),
+        pictures: trial.observed.figures.clone(),
+        // A note does not keep warnings, so a chapter that has some must run again.
+        key: if trial.warnings.is_empty() { cache_key } else { None },
+        fired: trial.observed.fired.clone(),
+    }
+}
+
+/// Compares a chapter, its files and its new figures with its record. Leaves out the blocks that
+/// have already failed in `trial`.
+fn drifts_from_record(project: &Project, trial: &Trial) -> anyhow::Result<Vec<Drift>> {
     let chapter = &trial.page.chapter;
     if !chapter.is_recorded {
         return Ok(Vec::new());
@@ -220,41 +281,48 @@ fn outdated(project: &Project, trial: &Trial) -> anyhow::Result<Vec<Drift>> {
     for (index, seen) in &trial.observed.seen {
         drifts.extend(stale::figure(chapter, &chapter.blocks[*index], seen, record));
     }
-    drifts.retain(|drift| trial.drifts.iter().all(|known| known.label != drift.label));
+
+    drifts.retain(|drift| trial.drifts.iter().all(|reported| reported.label != drift.label));
     Ok(drifts)
 }
 
 /// The features that `doctor` must confirm. On nodes without an agent, an event reports by itself
 /// if the machine cannot do it.
-fn needs(page: &Page) -> &[Need] {
+fn needed_features(page: &Page) -> &[Need] {
     let header = &page.chapter.header;
     if header.needs_toolkit() { &header.needs } else { &[] }
 }
 
-/// Finds the chapter's first requirement that this machine does not meet. Returns that
-/// requirement's name and the reason.
-fn lacking(page: &Page, machine: &Machine) -> Option<String> {
-    let why = |need: &Need| machine.lacks(*need).map(|why| format!("{}: {why}", need.name()));
-    needs(page).iter().find_map(why)
+/// The first feature that the chapter needs and this machine lacks, as `NAME: REASON`.
+fn missing_feature(page: &Page, machine: &Machine) -> Option<String> {
+    for need in needed_features(page) {
+        if let Some(why) = machine.lacks(*need) {
+            return Some(format!("{}: {why}", need.name()));
+        }
+    }
+    None
 }
 
-/// Checks the book as a whole. If all blocks ran, `fired` names the redaction rules that matched.
-/// Each rule that applies to all chapters must be among them. The book must also meet its size
-/// requirements. For example, it must have enough code blocks that run commands.
-fn overall(project: &Project, fired: Option<&BTreeSet<&String>>) -> anyhow::Result<Vec<String>> {
-    let mut wrong = Vec::new();
-    if let Some(fired) = fired {
+/// Finds the errors that no single chapter shows: a general redaction rule that is not among the
+/// `fired_rules`, if these are known, and a missed size requirement, such as too few commands.
+fn errors_of_book(
+    project: &Project,
+    fired_rules: Option<&BTreeSet<&String>>,
+) -> anyhow::Result<Vec<String>> {
+    let mut errors = Vec::new();
+    if let Some(fired_rules) = fired_rules {
         let rules = records::rules(project)?;
-        let idle = rules.general().filter(|name| !fired.contains(&(*name).to_owned()));
-        wrong.extend(idle.map(|name| {
+        let unused = rules.general().filter(|name| !fired_rules.contains(&(*name).to_owned()));
+        errors.extend(unused.map(|name| {
             format!("redaction rule `{name}` matched nothing; remove it or limit its scope")
         }));
     }
+
     let pages = documents::all(project)?;
     let chapters: Vec<_> = pages.iter().map(|page| &page.chapter).collect();
     let bounds = if project.is_own() { size::OURS } else { size::ANY };
-    wrong.extend(size::missed(&chapters, &bounds));
-    Ok(wrong)
+    errors.extend(size::missed(&chapters, &bounds));
+    Ok(errors)
 }
 
 #[cfg(test)]
@@ -271,6 +339,6 @@ mod tests {
             blocks.extend(records::read(&project, &page.chapter.name).unwrap().blocks);
         }
         let fired = blocks.iter().flat_map(|block| &block.rules).collect();
-        assert_eq!(overall(&project, Some(&fired)).unwrap(), Vec::<String>::new());
+        assert_eq!(errors_of_book(&project, Some(&fired)).unwrap(), Vec::<String>::new());
     }
 }

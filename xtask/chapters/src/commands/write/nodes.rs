@@ -7,7 +7,7 @@ use crate::commands::report;
 use crate::document::Action;
 use crate::document::directives::sessions;
 use crate::project::Project;
-use crate::run::{self, Left, Real};
+use crate::run::{self, Real, RunState};
 
 /// Nodes on which the first blocks of a page have run.
 pub(super) struct LivingNodes {
@@ -15,7 +15,7 @@ pub(super) struct LivingNodes {
     /// The page as it has run.
     pub(super) page: SavedPage,
     /// The runner's state after each block that has run.
-    pub(super) left: Vec<Left>,
+    pub(super) left: Vec<RunState>,
     /// How many blocks have passed.
     pub(super) passed: usize,
     /// Whether an earlier text of a block has left its traces.
@@ -65,6 +65,6 @@ impl LivingNodes {
             return Err(Replacement::Event);
         }
         self.has_leftovers |= !undone.is_empty();
-        run::go_back(&self.cluster, &mut self.left, first).map_err(Replacement::Edit)
+        run::rewind(&self.cluster, &mut self.left, first).map_err(Replacement::Edit)
     }
 }

@@ -3,9 +3,8 @@
 use std::io::ErrorKind;
 
 use crate::document::markup::Part;
-use crate::document::retired;
 use crate::document::source::{self, Read};
-use crate::document::{At, Problem, Rules, Source, header, settings};
+use crate::document::{At, Problem, Rules, Source, header, problem, retired, settings};
 
 /// The dot keeps site generators from publishing the file.
 pub(crate) const FILE: &str = ".quorate-book.toml";
@@ -33,7 +32,8 @@ impl Shared {
     /// sources of a book.
     pub(crate) fn of(page: &str, read: Read<'_>) -> Result<Shared, Vec<Problem>> {
         let parse_rules = |path: &str, text: &str| {
-            Rules::parse(text).map_err(|why| super::one(&At { file: path.into(), line: 1 }, why))
+            Rules::parse(text)
+                .map_err(|why| problem::single(&At { file: path.into(), line: 1 }, why))
         };
         let (keys, rules) = (toml::Table::new(), parse_rules(page, "")?);
         let mut shared = Shared { keys, has_file: false, rules, files: Vec::new(), setup: None };
@@ -84,17 +84,17 @@ impl Shared {
             At { file: path.into(), line: breaks.count() + 1 }
         };
         let mut keys: toml::Table = text.parse().map_err(|error: toml::de::Error| {
-            super::one(&at(error.span().map_or(0, |span| span.start)), error.message())
+            problem::single(&at(error.span().map_or(0, |span| span.start)), error.message())
         })?;
 
         if let Some(setup) = keys.remove("setup") {
             let script =
-                setup.as_str().ok_or_else(|| super::one(&at(0), "`setup` must be a text"))?;
+                setup.as_str().ok_or_else(|| problem::single(&at(0), "`setup` must be a text"))?;
             let start = script.lines().next().and_then(|line| text.find(line));
             self.setup = Some((script.to_owned(), at(start.unwrap_or(0))));
         }
         if keys.contains_key("after") {
-            return Err(super::one(
+            return Err(problem::single(
                 &at(0),
                 "only the header of a page can have `after`; use `setup`",
             ));

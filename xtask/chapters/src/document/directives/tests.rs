@@ -3,8 +3,10 @@
 use proptest::prelude::*;
 use proptest::sample::select;
 use proptest::test_runner::RngSeed;
+use regex::Regex;
 
 use super::*;
+use crate::document::{Layout, Match, Mode, Pattern, Source, Step};
 use crate::judge::compare;
 use crate::record::{Seen, StepRecord};
 

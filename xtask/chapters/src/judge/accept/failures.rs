@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::unasked_error;
 use crate::document::{Action, Block, Chapter, Layout, Match, Op};
-use crate::judge::compare::{fits, has_failed, unchecked};
+use crate::judge::compare::{has_failed, ignores_output, output_matches};
 use crate::record::{Observed, Seen};
 
 /// Says why the output of a block shows a failure, although its exit codes are right.
@@ -20,7 +20,7 @@ pub(super) fn missed_goal(block: &Block, seen: &Seen) -> Option<String> {
     let time = humantime::format_duration(console.waiting_time()?);
 
     for (step, got) in console.steps.iter().zip(&seen.steps) {
-        if unchecked(block, step) || fits(console, step, &got.lines) {
+        if ignores_output(block, step) || output_matches(console, step, &got.lines) {
             continue;
         }
         let ops = console.pattern(&step.expected)?.align(&got.lines);

@@ -16,7 +16,7 @@ use crate::document::directives::steps;
 use crate::document::markup::Part;
 use crate::document::syntax::Command;
 use crate::document::{Action, Block, Chapter, Console, Edit, Layout, Match, Mode, Step};
-use crate::judge::compare::{has_failed, is_right};
+use crate::judge::compare::{has_failed, is_up_to_date};
 use crate::judge::masked_failures;
 use crate::record::Seen;
 
@@ -79,7 +79,7 @@ pub(super) fn edit(
     // The numbers of placeholders depend on earlier output, which a page need not show.
     let [one, other] = &[got, again.and_then(|again| again.steps.get(number)).unwrap_or(got)]
         .map(|run| Vec::from_iter(run.lines.iter().map(|line| block.rules.without_numbers(line))));
-    if step.is_checked && [one, other].iter().all(|lines| is_right(console, step, lines)) {
+    if step.is_checked && [one, other].iter().all(|lines| is_up_to_date(console, step, lines)) {
         return Ok(None);
     }
 
@@ -134,7 +134,7 @@ pub(super) fn edit(
     if !has_text && !is_silent {
         return Err("no line of the output is sure to stay the same".to_owned());
     }
-    if ![one, other].iter().all(|lines| is_right(&console, &step, lines)) {
+    if ![one, other].iter().all(|lines| is_up_to_date(&console, &step, lines)) {
         return Err(super::LINES_DIFFER.to_owned());
     }
 

@@ -20,7 +20,7 @@ use regex::Regex;
 
 use self::quote::Frame;
 use self::volatile::Volatile;
-use super::compare::{self, has_failed, is_right, unchecked};
+use super::compare::{self, has_failed, ignores_output, is_up_to_date};
 use super::{Drift, client_errors, masked_failures};
 use crate::document::directives::patterns::{self, Row};
 use crate::document::directives::steps;
@@ -200,10 +200,10 @@ fn shown_output(
         let expected = merged(console, step, &got.lines, &second.lines, &volatile);
         let mut new = Step { expected, ..step.clone() };
         steps::trim(&mut new, false);
-        if !is_right(console, &new, &got.lines) {
+        if !is_up_to_date(console, &new, &got.lines) {
             return Err(BY_HAND.to_owned());
         }
-        if !is_right(console, &new, &second.lines) {
+        if !is_up_to_date(console, &new, &second.lines) {
             return Err(LINES_DIFFER.to_owned());
         }
         if blind_lines(&new.expected) > blind_lines(&step.expected) {
@@ -312,7 +312,8 @@ pub(crate) fn contradiction(
     let console = new.console()?;
     for (number, (step, got)) in console.steps.iter().zip(&further.steps).enumerate() {
         let has_right_exit = compare::missed_exit(console, &further.steps, number).is_none();
-        if has_right_exit && !unchecked(new, step) && !is_right(console, step, &got.lines) {
+        if has_right_exit && !ignores_output(new, step) && !is_up_to_date(console, step, &got.lines)
+        {
             let pattern = console.pattern(&step.expected).filter(|_| console.how != Match::Json);
             let missing = pattern.and_then(|lines| lines.first_missing(&got.lines, console.how));
             let what = match missing {
@@ -359,12 +360,14 @@ pub(crate) fn long_waits(chapter: &Chapter, new: &BTreeSet<usize>) -> Vec<String
 
 /// Whether the expected output of a step stays, after these two runs.
 fn is_kept(block: &Block, step: &Step, runs: [&StepRecord; 2]) -> bool {
-    let Some(console) = block.console().filter(|_| !unchecked(block, step)) else { return true };
+    let Some(console) = block.console().filter(|_| !ignores_output(block, step)) else {
+        return true;
+    };
     // An empty subset matches everything, but the page would show nothing.
     let shows_nothing = !console.steps.iter().any(Step::expects_text)
         && step.expected.is_empty()
         && !runs[0].lines.is_empty();
-    !shows_nothing && runs.iter().all(|got| is_right(console, step, &got.lines))
+    !shows_nothing && runs.iter().all(|got| is_up_to_date(console, step, &got.lines))
 }
 
 /// Once the text showed such an error, no check would report it again.
@@ -528,7 +531,7 @@ pub(crate) fn drop_unacceptable(chapter: &Chapter, observed: &mut Observed) -> V
 
 fn refusal(chapter: &Chapter, block: &Block, seen: &Seen, again: Option<&Seen>) -> Option<Drift> {
     let in_further_run = || {
-        let drift = compare::run(chapter, block, again?)?;
+        let drift = compare::find_drift(chapter, block, again?)?;
         let next = match block.console().and_then(Console::waiting_time) {
             _ if !has_failed(block, again?) => LINES_DIFFER.to_owned(),
             Some(time) => format!(
@@ -545,7 +548,7 @@ fn refusal(chapter: &Chapter, block: &Block, seen: &Seen, again: Option<&Seen>) 
     if again.is_some_and(|again| has_failed(block, again)) && !has_failed(block, seen) {
         return in_further_run();
     }
-    let drift = compare::run(chapter, block, seen).or_else(in_further_run)?;
+    let drift = compare::find_drift(chapter, block, seen).or_else(in_further_run)?;
     let obstacle = obstacle(chapter, block, seen, again).filter(|_| !has_failed(block, seen));
     Some(Drift { next: obstacle.unwrap_or(drift.next), ..drift })
 }
@@ -597,7 +600,7 @@ mod tests {
     }
 
     fn passes(chapter: &Chapter, text: &str) -> bool {
-        compare::run(chapter, &chapter.blocks[0], &run(text)[&0]).is_none()
+        compare::find_drift(chapter, &chapter.blocks[0], &run(text)[&0]).is_none()
     }
 
     #[test]

@@ -108,7 +108,7 @@ mod tests {
         ] {
             let (after, seen) = blessed(&before, printed);
             assert_eq!(commands(&after), ["one", "two"], "{printed:?}");
-            let drift = compare::run(&after, &after.blocks[0], &seen);
+            let drift = compare::find_drift(&after, &after.blocks[0], &seen);
             assert_eq!(drift.map(|drift| drift.report()), None, "{printed:?}");
         }
     }
@@ -118,9 +118,9 @@ mod tests {
         let before = chapter(CHAPTER).expect("a chapter");
         for (printed, other) in [("...", "other"), ("a [..] b", "a c b"), ("{{re: .}}", "x")] {
             let (after, mut seen) = blessed(&before, &[printed]);
-            assert!(compare::run(&after, &after.blocks[0], &seen).is_none(), "{printed}");
+            assert!(compare::find_drift(&after, &after.blocks[0], &seen).is_none(), "{printed}");
             seen.steps[0].lines = vec![other.to_owned()];
-            assert!(compare::run(&after, &after.blocks[0], &seen).is_some(), "{printed}");
+            assert!(compare::find_drift(&after, &after.blocks[0], &seen).is_some(), "{printed}");
         }
     }
 
@@ -140,7 +140,7 @@ mod tests {
             let lines = [&["first"], &lines[..], &["last"]].concat();
             let (after, seen) = blessed(&before, &lines);
             prop_assert_eq!(commands(&after), ["one", "two"]);
-            let drift = compare::run(&after, &after.blocks[0], &seen);
+            let drift = compare::find_drift(&after, &after.blocks[0], &seen);
             prop_assert_eq!(drift.map(|drift| drift.report()), None);
         }
     }

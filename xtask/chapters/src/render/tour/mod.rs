@@ -57,7 +57,7 @@ pub(crate) fn of(project: &Project, all: &[Page], page: &Page) -> anyhow::Result
         files: &inputs::files(project, chapter),
         stamp: None,
         checked: if is_recorded { None } else { checked::record(project, chapter) },
-        replayed: render::replayed(project, all, chapter)?,
+        replayed: render::replayed_recordings(project, all, chapter)?,
     };
 
     let mut blocks = Vec::new();

@@ -17,7 +17,7 @@ use crate::commands::tour::protocol::{Mark, OpenedFile, Verdict};
 use crate::document::block::Saving;
 use crate::document::{Action, Block, Place};
 use crate::render::tour::of_file;
-use crate::run::Left;
+use crate::run::RunState;
 use crate::run::cluster::Cluster as _;
 
 /// The size limit of a file that is edited or merged.
@@ -100,7 +100,7 @@ impl Worker<'_> {
     }
 
     /// Saves the file of a block on all of its nodes. After a conflict, it saves it on none.
-    pub(super) fn apply_file(&self, turn: &Turn, left: &mut Left) -> anyhow::Result<Verdict> {
+    pub(super) fn apply_file(&self, turn: &Turn, left: &mut RunState) -> anyhow::Result<Verdict> {
         let block = &self.chapter.blocks[turn.index];
         let book = FileBlock { index: turn.index, text: &self.original(block) };
         let edited = turn.edit.text.as_deref();
@@ -162,7 +162,7 @@ impl Worker<'_> {
         NodeFile { node, path }: &NodeFile,
         text: &str,
         states: &States,
-        left: &mut Left,
+        left: &mut RunState,
     ) -> anyhow::Result<()> {
         if states.is_down(node) {
             return self.cluster.upload(node, path, self.cluster.localise(text).as_bytes());

@@ -34,7 +34,7 @@ use crate::record::Seen;
 use crate::render::tour::editable_commands;
 use crate::run::cluster::Cluster as _;
 use crate::run::single::{self, Audience};
-use crate::run::{Left, Real, Run};
+use crate::run::{Real, Run, RunState};
 
 /// While no block runs, the output of background commands is passed on in this interval.
 const BACKGROUND_INTERVAL: Duration = Duration::from_millis(250);
@@ -173,7 +173,7 @@ impl Worker<'_> {
     }
 
     fn run_blocks(&self, turns: &Receiver<Turn>) {
-        let mut left = Left::default();
+        let mut left = RunState::default();
         let mut edits = BTreeMap::new();
         loop {
             let pause = if left.read_background() { BACKGROUND_INTERVAL } else { Duration::MAX };
@@ -202,7 +202,7 @@ impl Worker<'_> {
         }
     }
 
-    fn run_block(&self, turn: &Turn, left: &mut Left) -> anyhow::Result<Verdict> {
+    fn run_block(&self, turn: &Turn, left: &mut RunState) -> anyhow::Result<Verdict> {
         let block = &left.resolve(&self.chapter.blocks[turn.index], &self.cluster.nodes())?;
         if turn.edit.text.is_some() {
             self.admit_text()?;
@@ -252,7 +252,7 @@ impl Worker<'_> {
         Ok(verdict)
     }
 
-    fn run_and_judge(&self, turn: &Turn, left: &mut Left) -> anyhow::Result<Verdict> {
+    fn run_and_judge(&self, turn: &Turn, left: &mut RunState) -> anyhow::Result<Verdict> {
         let mut block = self.chapter.blocks[turn.index].clone();
         let edited = turn.edit.text.as_deref();
         let is_file = matches!(block.action, Action::File(_));
@@ -297,7 +297,7 @@ impl Worker<'_> {
     }
 
     /// Runs `block` in place of the book's. `file` replaces the text that it saves.
-    fn execute(&self, turn: &Turn, block: &Block, file: Option<&str>, left: &mut Left) -> Seen {
+    fn execute(&self, turn: &Turn, block: &Block, file: Option<&str>, left: &mut RunState) -> Seen {
         let mut block = block.clone();
         if let Some(text) = file {
             block.frame.body = text.lines().map(str::to_owned).collect();

@@ -11,7 +11,7 @@ use lab::{Event, EventKind, Power};
 
 use super::{Worker, event_of};
 use crate::commands::tour::protocol::{Mark, Verdict};
-use crate::run::Left;
+use crate::run::RunState;
 use crate::run::cluster::Cluster as _;
 
 /// The engine reports that a node has ended at most this long after its commands have ended.
@@ -79,7 +79,7 @@ impl Worker<'_> {
     }
 
     /// The nodes that the page itself has left running after the block at `index`.
-    pub(super) fn running_in_the_book(&self, index: usize, left: &Left) -> Vec<String> {
+    pub(super) fn running_in_the_book(&self, index: usize, left: &RunState) -> Vec<String> {
         let mut running = self.cluster.nodes();
         for event in self.chapter.blocks[..=index].iter().filter_map(event_of) {
             let EventKind::Power(power) = event.kind else { continue };
