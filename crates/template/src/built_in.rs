@@ -2,11 +2,9 @@
 
 use std::rc::Rc;
 
+use super::read::FACTS_NAME;
 use super::vars::{Entries, Key, Val};
 use super::{Bound, Value};
-
-/// The name of the map of facts. A variable with this name adds or replaces keys.
-pub(crate) const FACTS_NAME: &str = "ansible_facts";
 
 /// A name, the paths below `me` that it reads, and its value.
 type BuiltIn = (&'static str, &'static [&'static str], for<'v> fn(Bound<'v>) -> Option<Val<'v>>);

@@ -5,20 +5,24 @@
 //!
 //! | file | for |
 //! |---|---|
-//! | `parse/`, `tree` | turn a text and the files that it includes into a tree |
-//! | `compiled`, `site` | the compiled template, as files, rules and sites use it |
-//! | `names`, `built_in` | resolve and check the names that a site's template reads |
-//! | `lint`, `places` | find mistakes without values, and locate them in their files |
-//! | `value`, `vars`, `bindings` | values at rest, during an evaluation, and inside a rule |
+//! | `template`, `site` | the entry points, for files and rules, and for sites |
+//! | `parse/`, `tree`, `compiled` | turn a text and the files that it includes into a tree |
+//! | `scope`, `read`, `names`, `built_in` | the names that a template may read, and does read |
+//! | `lint`, `usage` | find mistakes without values |
+//! | `error`, `places` | describe a mistake, and locate it in its file |
+//! | `value`, `numeral`, `vars` | values at rest, and during an evaluation |
+//! | `bound`, `bindings` | the values of a site, for one evaluation and inside a rule |
 //! | `rule` | a collect rule, with its templates as texts |
-//! | `eval/`, `filters/` | evaluate the tree |
+//! | `eval/`, `filters/`, `pipes` | evaluate the tree |
 
 #![expect(missing_docs, reason = "a name that only the crates above use may speak for itself")]
 #![cfg_attr(not(test), warn(clippy::print_stdout, clippy::print_stderr))]
 
 mod bindings;
+mod bound;
 mod built_in;
 mod compiled;
+mod error;
 mod eval;
 mod filters;
 mod lint;
@@ -26,26 +30,33 @@ pub mod matching;
 mod names;
 mod numeral;
 mod parse;
+mod pipes;
 mod places;
+mod read;
 mod rule;
+mod scope;
 mod site;
+mod template;
 mod tree;
+mod usage;
 mod value;
 mod vars;
 
 pub use bindings::Bindings;
-pub use compiled::{
-    AtLine, CompileError, Expression, Finding, Rendered, Scope, Template, TemplateError,
-    literal_prefix,
-};
+pub use bound::Bound;
+pub use error::{AtLine, CompileError, Finding, TemplateError};
 pub use filters::patterns::python_pattern;
+pub use lint::EXPORT_NAMES;
 pub(crate) use lint::Path;
-pub use lint::{EXPORT_NAMES, Use};
-pub use names::{Declared, RAW, Read, known};
-pub use parse::{Includes, Origin, is_template};
-pub use places::Texts;
+pub use names::{Declared, RAW, known};
+pub use parse::{Includes, is_template};
+pub use places::{Origin, Texts};
+pub use read::Read;
 pub use rule::{CollectRule, FullRule, GatherTemplate, NamedList};
-pub use site::{Bound, SiteTemplate, Wanted, Work};
+pub use scope::Scope;
+pub use site::{SiteTemplate, Wanted, Work};
+pub use template::{Expression, Rendered, Template, literal_prefix};
+pub use usage::Use;
 pub use value::{Dict, Named, Value};
 pub use vars::{ListEntries, Subject, ThisHost, Vars};
 

@@ -3,10 +3,8 @@
 
 use super::compiled::Compiled;
 use super::eval::mismatch;
-use super::filters::switch;
 use super::tree::{Expr, Line, Op, Part, Target};
-use super::vars::Val;
-use super::{AtLine, CompileError, Dialect, Finding, Scope, Value};
+use super::{AtLine, CompileError, Dialect, Finding, Scope, Use, Value};
 use quorate_base::diag;
 
 /// A name of a site with the keys after it. `None` stands for any key or item.
@@ -14,78 +12,6 @@ pub(crate) type Path<'t> = Vec<Option<&'t str>>;
 
 /// How many keys of a [`Path`], and how many locals, the lint of a site follows.
 const FOLLOWED_MAX: usize = 256;
-
-/// A use of a value whose result may not be meant.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Use {
-    Switch,
-    /// The left side of `or`, for which "0" is a usual text.
-    Fallback,
-    Printed,
-    /// Compared with a fact that is a string.
-    EqualsStringFact,
-    /// Compared with a fact that is a number.
-    EqualsNumberFact,
-}
-
-impl Use {
-    pub fn is_surprising(self, value: &Value) -> bool {
-        match (self, value) {
-            (Use::EqualsStringFact, Value::Int(_) | Value::Float(_)) => true,
-            (Use::EqualsNumberFact, Value::Str(text)) => text.parse::<i64>().is_ok(),
-            (Use::EqualsStringFact | Use::EqualsNumberFact, _) => false,
-            _ => self.surprises(&value.into()),
-        }
-    }
-
-    pub(super) fn surprises(self, value: &Val<'_>) -> bool {
-        match (self, value.as_str()) {
-            (Use::Printed, _) => matches!(value, Val::Word(_)),
-            (_, None | Some("")) | (Use::Fallback, Some("0")) => false,
-            (_, Some(text)) => switch(text) == Some(false),
-        }
-    }
-
-    pub fn warning(self) -> &'static str {
-        match self {
-            Use::Printed => {
-                "an unquoted yes, no, on or off prints as True or False; quote the value"
-            }
-            Use::EqualsStringFact => {
-                "this fact is a string, so it never equals a number; put the number in quotes"
-            }
-            Use::EqualsNumberFact => {
-                "this fact is a number, so it never equals a string; remove the quotes"
-            }
-            _ => "a text such as \"false\", \"no\" or \"0\" counts as true; add `| bool`",
-        }
-    }
-
-    /// The use of a value that is compared with `side`, if that is a fact with a known type.
-    fn beside_fact(side: &Type<'_>) -> Option<Use> {
-        let Type::Site(path) = side else { return None };
-        let name = match path[..] {
-            [Some("me"), Some("facts"), Some(name)] | [Some("ansible_facts"), Some(name)] => name,
-            [Some(name)] => name.strip_prefix("ansible_")?,
-            _ => return None,
-        };
-        match name {
-            "cpus" | "memory_mb" => Some(Use::EqualsNumberFact),
-            "arch" | "ip" | "ip6" | "kernel" | "os" | "os_codename" | "os_version" => {
-                Some(Use::EqualsStringFact)
-            }
-            "distribution_version" | "distribution_major_version" => Some(Use::EqualsStringFact),
-            _ => None,
-        }
-    }
-
-    fn finding(self, line: usize) -> Finding {
-        match self {
-            Use::EqualsStringFact | Use::EqualsNumberFact => Finding::mistake(line, self.warning()),
-            _ => Finding::warning(line, self.warning()),
-        }
-    }
-}
 
 const ME: &[&str] = &["facts", "host", "labels"];
 const EXPORT: &[&str] = &["channel", "fields", "host", "host_labels", "kind", "labels", "name"];
@@ -116,6 +42,33 @@ enum Type<'t> {
     Lists,
     /// A map with exactly these keys.
     Record(&'static [&'static str]),
+}
+
+impl Use {
+    /// The use of a value that is compared with `side`, if that is a fact with a known type.
+    fn beside_fact(side: &Type<'_>) -> Option<Use> {
+        let Type::Site(path) = side else { return None };
+        let name = match path[..] {
+            [Some("me"), Some("facts"), Some(name)] | [Some("ansible_facts"), Some(name)] => name,
+            [Some(name)] => name.strip_prefix("ansible_")?,
+            _ => return None,
+        };
+        match name {
+            "cpus" | "memory_mb" => Some(Use::EqualsNumberFact),
+            "arch" | "ip" | "ip6" | "kernel" | "os" | "os_codename" | "os_version" => {
+                Some(Use::EqualsStringFact)
+            }
+            "distribution_version" | "distribution_major_version" => Some(Use::EqualsStringFact),
+            _ => None,
+        }
+    }
+
+    fn finding(self, line: usize) -> Finding {
+        match self {
+            Use::EqualsStringFact | Use::EqualsNumberFact => Finding::mistake(line, self.warning()),
+            _ => Finding::warning(line, self.warning()),
+        }
+    }
 }
 
 impl<'t> Type<'t> {

@@ -1,6 +1,31 @@
 //! Reads the numbers of YAML 1.1, as Ansible does. The times such as `1:30` are left out.
 
-use super::eval::Number;
+use std::cmp::Ordering;
+
+/// A number, as calculations and comparisons use it.
+#[derive(Clone, Copy)]
+pub(crate) enum Number {
+    Whole(i64),
+    Fraction(f64),
+}
+
+impl Number {
+    pub(crate) fn fraction(self) -> f64 {
+        match self {
+            Number::Whole(number) => number as f64,
+            Number::Fraction(number) => number,
+        }
+    }
+
+    pub(crate) fn order(self, other: Number) -> Ordering {
+        let exact = |number| match number {
+            Number::Whole(number) => i128::from(number),
+            Number::Fraction(number) => number as i128,
+        };
+        let rough = self.fraction().partial_cmp(&other.fraction()).unwrap_or(Ordering::Equal);
+        rough.then(exact(self).cmp(&exact(other)))
+    }
+}
 
 /// The number that a text without quotes spells.
 pub(crate) fn parse(text: &str) -> Option<Number> {

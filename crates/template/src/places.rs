@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Origin, Read};
+use super::Read;
 use quorate_base::diag::{Sources, Span};
 
 /// The source of a template, and each file that it includes. Lines and offsets are counted through
@@ -95,4 +95,17 @@ impl Text {
         let skipped = self.source.get(..offset).map_or(0, |before| before.matches(needle).count());
         sources.find(self.span, needle, skipped).unwrap_or(self.span)
     }
+}
+
+/// Where the text of a template comes from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Origin<'a> {
+    /// A file, with its path in the site.
+    File(&'a str),
+    /// A string in a declaration.
+    Field,
+    /// A string in a variable or a parameter.
+    Variable,
+    /// A single expression without braces, as in `if`.
+    Expression,
 }

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::Value;
-use super::filters::{Argument, Pipe};
+use super::pipes::{Argument, Pipe};
 
 /// A part of a template, with the line on which it starts.
 pub(crate) type Line = (usize, Part);

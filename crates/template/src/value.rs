@@ -8,8 +8,7 @@ use std::sync::Arc;
 
 use indexmap::{Equivalent, IndexMap};
 
-use super::eval::Number;
-use super::vars::{Scalar, Val};
+use super::numeral::Number;
 use super::{Dialect, numeral};
 use quorate_base::spec;
 
@@ -71,10 +70,21 @@ impl Value {
 
     /// The number that Ansible reads where this is a text such as `0.50` or `0644`.
     pub fn numeral(&self) -> Option<Value> {
-        Some(match Val::from(self).numeral()? {
+        let Value::Unquoted(text) = self else { return None };
+        Some(match numeral::parse(text)? {
             Number::Whole(number) => Value::Int(number),
             Number::Fraction(number) => Value::Float(Float(number)),
         })
+    }
+
+    /// The value as the key of a map, if it can be one.
+    fn scalar(&self) -> Option<Scalar<'_>> {
+        match self {
+            Value::Bool(value) | Value::Word(value) => Some(Scalar::Bool(*value)),
+            Value::Int(number) => Some(Scalar::Int(*number)),
+            Value::Str(text) | Value::Unquoted(text) => Some(Scalar::Text(text)),
+            Value::None | Value::Float(_) | Value::List(_) | Value::Map(_) | Value::Hidden => None,
+        }
     }
 
     /// The value of a key, if this is a map.
@@ -144,7 +154,7 @@ impl Hash for Value {
             Value::Float(number) => number.0.to_bits().hash(state),
             Value::List(items) => ('[', items).hash(state),
             Value::Map(map) => ('{', map.0.as_slice()).hash(state),
-            _ if let Some(scalar) = Val::from(self).scalar() => scalar.hash(state),
+            _ if let Some(scalar) = self.scalar() => scalar.hash(state),
             _ => '~'.hash(state),
         }
     }
@@ -152,7 +162,7 @@ impl Hash for Value {
 
 impl Equivalent<Value> for Scalar<'_> {
     fn equivalent(&self, key: &Value) -> bool {
-        Val::from(key).scalar() == Some(*self)
+        key.scalar() == Some(*self)
     }
 }
 
@@ -202,7 +212,7 @@ impl Dict {
 
     /// Sorts the keys, as all maps before language 3 have them.
     pub fn sorted(mut self) -> Self {
-        self.0.sort_by(|a, _, b, _| Val::from(a).scalar().cmp(&Val::from(b).scalar()));
+        self.0.sort_by(|a, _, b, _| a.scalar().cmp(&b.scalar()));
         self
     }
 }
@@ -239,4 +249,12 @@ impl IntoIterator for Dict {
     fn into_iter(self) -> Self::IntoIter {
         self.0.into_iter()
     }
+}
+
+/// A string, a number or a boolean. Before language 3, only these can be compared and printed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) enum Scalar<'v> {
+    Bool(bool),
+    Int(i64),
+    Text(&'v str),
 }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use indexmap::{Equivalent, IndexMap};
 
 use super::tree::Macro;
+use super::value::Scalar;
 use super::{Dict, Named};
 use quorate_base::ident::HostName;
 use quorate_base::seal::PrivateKey;
@@ -194,14 +195,6 @@ pub(crate) enum Map<'v> {
     Me(&'v ThisHost),
     /// The `loop` variable: the current iteration and the number of iterations.
     Turn(usize, usize),
-}
-
-/// A string, a number or a boolean. Before language 3, only these can be compared and printed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) enum Scalar<'v> {
-    Bool(bool),
-    Int(i64),
-    Text(&'v str),
 }
 
 impl<'v> Val<'v> {

@@ -9,8 +9,11 @@
 //! double the size of `x` each time. The templates of a site pay for the whole size of such a list.
 
 mod budget;
+mod limits;
+mod lookup;
 mod older;
 mod operators;
+pub(crate) mod pattern;
 mod print;
 mod site3;
 mod statements;
@@ -20,12 +23,12 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 pub(crate) use self::budget::Budget;
-pub(crate) use self::operators::{Number, finite, overflow};
-use self::statements::Frame;
+pub(crate) use self::operators::{finite, overflow};
+use self::pattern::Pattern;
 use super::tree::Expr;
-use super::value::Float;
-use super::vars::{Entries, Exports, Key, Map, Scalar, Val, Vars};
-use super::{Bound, Dialect, TemplateError, Use, Value, built_in};
+use super::value::{Float, Scalar};
+use super::vars::{Entries, Exports, Key, Map, Val, Vars};
+use super::{Bound, Dialect, TemplateError, Use, Value};
 
 /// How many units of [`Budget`] one evaluation step costs. Reading or creating one list item costs
 /// the same.
@@ -71,6 +74,21 @@ pub(crate) fn mismatch(left: &str, right: &str) -> String {
     format!("this comparison or calculation does not work with {left} and {right}")
 }
 
+/// The locals of a file, a turn of a loop, a macro or a namespace.
+struct Frame<'v> {
+    /// The frame whose locals this one sees too.
+    parent: Option<usize>,
+    /// The frame at the top of the same file.
+    top: usize,
+    names: Vec<(&'v str, Val<'v>)>,
+}
+
+impl Frame<'_> {
+    fn top() -> Self {
+        Frame { parent: None, top: 0, names: Vec::new() }
+    }
+}
+
 /// One evaluation.
 pub(crate) struct Run<'v> {
     pub(super) budget: Budget<'v>,
@@ -91,7 +109,7 @@ pub(crate) struct Run<'v> {
     /// The arguments of the current filter, as the template has them.
     arguments: &'v [Option<Expr>],
     /// The regular expressions that were compiled last.
-    pub(super) patterns: Vec<Rc<super::filters::Pattern>>,
+    pub(super) patterns: Vec<Rc<Pattern>>,
     /// The text that the template has written so far.
     out: String,
     /// Whether the template renders a file path. If so, each inserted value must be a single path
@@ -271,38 +289,6 @@ impl<'v> Run<'v> {
     pub(super) fn values(&mut self, of: &Val<'v>) -> Result<Rc<[Val<'v>]>, TemplateError> {
         let Some(keys) = of.keys() else { return self.items(of) };
         keys.filter_map(|key| self.item(of, key.scalar()?).transpose()).collect()
-    }
-
-    fn name(&mut self, name: &str) -> Result<Option<Val<'v>>, TemplateError> {
-        let found =
-            self.local(name)?.or_else(|| self.bound?.get(name)).or_else(|| self.exported(name));
-        let (None, Some(bound)) = (&found, self.bound) else { return Ok(found) };
-        Ok(match (name, self.dialect) {
-            ("omit", Dialect::Site3) => Some(Val::Omit),
-            ("omit", _) => return Err(TemplateError::Omitted),
-            // Unlike an undefined value, this error passes through `default` and `is defined`.
-            _ if bound.fails(name) => return Err(TemplateError::Undefined(name.to_owned())),
-            (built_in::FACTS_NAME, Dialect::Site3) => {
-                let facts = built_in::facts(bound);
-                self.pay(facts.len() * 4 * STEP)?;
-                Some(Val::Entries(Rc::new(facts)))
-            }
-            (_, Dialect::Site3) => {
-                bound.declared(name).map(Val::from).or_else(|| built_in::value(name, bound))
-            }
-            _ => None,
-        })
-    }
-
-    /// The value of a name in [`Vars`].
-    fn exported(&self, name: &str) -> Option<Val<'v>> {
-        self.vars.and_then(|vars| match (name, &vars.exports) {
-            ("me", _) => Some(Val::Map(Map::Me(vars.me))),
-            ("exports", Exports::All(..)) => Some(self.exports.clone()),
-            ("lists", Exports::All(..)) => self.lists.clone(),
-            (_, Exports::One(export)) => Map::Export(export).get(name),
-            _ => None,
-        })
     }
 
     /// Looks up a key in a map, or an index in a list.

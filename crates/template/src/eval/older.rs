@@ -2,7 +2,8 @@
 
 use super::{Found, Run, SLOW, STEP, mismatch, scalar, written, wrong};
 use crate::tree::{Expr, Op};
-use crate::vars::{Scalar, Val};
+use crate::value::Scalar;
+use crate::vars::Val;
 use crate::{Dialect, TemplateError};
 
 impl<'v> Run<'v> {

@@ -4,33 +4,10 @@ use std::cmp::Ordering;
 use std::rc::Rc;
 
 use super::{Found, Run, SLOW, STEP, defined, expected, mismatch, wrong};
+use crate::numeral::Number;
 use crate::tree::Op;
 use crate::vars::{Entries, Val};
 use crate::{TemplateError, filters, numeral};
-
-#[derive(Clone, Copy)]
-pub(crate) enum Number {
-    Whole(i64),
-    Fraction(f64),
-}
-
-impl Number {
-    pub(crate) fn fraction(self) -> f64 {
-        match self {
-            Number::Whole(number) => number as f64,
-            Number::Fraction(number) => number,
-        }
-    }
-
-    fn order(self, other: Number) -> Ordering {
-        let exact = |number| match number {
-            Number::Whole(number) => i128::from(number),
-            Number::Fraction(number) => number as i128,
-        };
-        let rough = self.fraction().partial_cmp(&other.fraction()).unwrap_or(Ordering::Equal);
-        rough.then(exact(self).cmp(&exact(other)))
-    }
-}
 
 impl<'v> Val<'v> {
     /// The value as a number. A boolean is 0 or 1.

@@ -9,10 +9,10 @@
 use std::rc::Rc;
 
 use super::{Found, Run, SLOW, STEP, defined, expected, short, wrong};
-use crate::filters::Pipe;
+use crate::pipes::Pipe;
 use crate::tree::{Expr, Op};
-use crate::value::Float;
-use crate::vars::{Scalar, Val};
+use crate::value::{Float, Scalar};
+use crate::vars::Val;
 use crate::{TemplateError, Use, Value};
 
 /// Where a list or a map is stored: a frame, the index of a local in it, and the keys below that.

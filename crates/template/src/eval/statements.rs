@@ -2,9 +2,9 @@
 
 use std::rc::Rc;
 
-use super::{Found, PARTLY_OMITTED, Run, SLOW, STEP, expected, is_segment, short, wrong};
+use super::{Found, Frame, PARTLY_OMITTED, Run, SLOW, STEP, expected, is_segment, short, wrong};
 use crate::compiled::Compiled;
-use crate::filters::Argument;
+use crate::pipes::Argument;
 use crate::tree::{Expr, Line, Loop, Part, Sight, Target};
 use crate::vars::{Map, Val};
 use crate::{Dialect, TemplateError};
@@ -13,21 +13,6 @@ use crate::{Dialect, TemplateError};
 const CALLS_MAX: usize = 32;
 /// How many statements and expressions can be open at once. They fit into the stack of a thread.
 const OPEN_MAX: usize = 400;
-
-/// The locals of a file, a turn of a loop, a macro or a namespace.
-pub(super) struct Frame<'v> {
-    /// The frame whose locals this one sees too.
-    parent: Option<usize>,
-    /// The frame at the top of the same file.
-    top: usize,
-    pub(super) names: Vec<(&'v str, Val<'v>)>,
-}
-
-impl Frame<'_> {
-    pub(super) fn top() -> Self {
-        Frame { parent: None, top: 0, names: Vec::new() }
-    }
-}
 
 impl<'v> Run<'v> {
     /// Renders a template. If `path` is set, each inserted value must be a single path segment.

@@ -6,8 +6,9 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY as SHA1, SHA256, SHA384, SHA512, digest};
 use uuid::{Builder, Uuid};
 
-use super::{Given, Pipe, pipe, retext, site2, text};
+use super::{retext, site2, text};
 use crate::eval::{Found, Run, STEP, wrong};
+use crate::pipes::{Given, Pipe, pipe};
 use crate::vars::Val;
 
 pub(super) static FILTERS: &[Pipe] = &[

@@ -1,9 +1,10 @@
 //! Python's two ways to format values: `'%5d' % n` and `'{:5d}'.format(n)`.
 
 use super::numbers::truncated;
-use super::{Given, Pipe, further, or_none, pipe};
+use super::{further, or_none};
 use crate::TemplateError;
 use crate::eval::{Found, Run, SLOW, STEP, wrong};
+use crate::pipes::{Given, Pipe, pipe};
 use crate::value::with_long_exponent;
 use crate::vars::Val;
 

@@ -6,9 +6,10 @@ use std::rc::Rc;
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 
 use super::maps::ordered;
-use super::{Given, Pipe, flag, pipe, present, retext, size};
+use super::{flag, present, retext, size};
 use crate::TemplateError;
 use crate::eval::{Found, Run, SLOW, STEP, expected, written, wrong};
+use crate::pipes::{Given, Pipe, pipe};
 use crate::vars::{Entries, Key, Val};
 
 const OPTIONS: &[&str] = &["indent", "sort_keys", "ensure_ascii", "separators"];

@@ -5,10 +5,11 @@ use std::collections::HashSet;
 use std::rc::Rc;
 
 use super::{
-    Given, Kind, Pipe, flag, further, maps, or_none, pipe, present, restring, site2, size, text,
-    texts, unknown, whole,
+    flag, further, maps, or_none, present, restring, site2, size, text, texts, unknown, whole,
 };
-use crate::eval::{Found, Number, Run, STEP, defined, expected, wrong};
+use crate::eval::{Found, Run, STEP, defined, expected, wrong};
+use crate::numeral::Number;
+use crate::pipes::{Given, Kind, Pipe, pipe};
 use crate::tree::Op;
 use crate::vars::{Key, Val};
 use crate::{TemplateError, Use};

@@ -3,9 +3,10 @@
 use std::rc::Rc;
 
 use super::lists::{flatten, kept, key_of, missing, of_list, pair, sorted};
-use super::{Given, Pipe, flag, further, or_none, pipe, present, text};
+use super::{flag, further, or_none, present, text};
 use crate::TemplateError;
 use crate::eval::{Found, Run, STEP, defined, expected, wrong};
+use crate::pipes::{Given, Pipe, pipe};
 use crate::tree::Op;
 use crate::vars::{Entries, Val};
 

@@ -1,8 +1,10 @@
 //! The filters of language 3 for numbers.
 
-use super::{Given, Pipe, or_none, pipe, text, whole};
+use super::{or_none, text, whole};
 use crate::TemplateError;
-use crate::eval::{Found, Number, Run, expected, finite, overflow, wrong};
+use crate::eval::{Found, Run, expected, finite, overflow, wrong};
+use crate::numeral::Number;
+use crate::pipes::{Given, Pipe, pipe};
 use crate::tree::Op;
 use crate::vars::Val;
 

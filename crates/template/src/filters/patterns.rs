@@ -6,13 +6,15 @@
 
 use std::rc::Rc;
 
-use regex::{Captures, Match, Regex, RegexBuilder};
+use regex::{Captures, Match, RegexBuilder};
 
 use super::predicates::is;
-use super::{Given, Pipe, flag, further, pipe, retext, strings, text, whole};
+use super::{flag, further, retext, strings, text, whole};
 use crate::TemplateError;
+use crate::eval::pattern::Pattern;
 use crate::eval::{Found, Run, SLOW, STEP, wrong};
 use crate::parse::literal::control;
+use crate::pipes::{Given, Pipe, pipe};
 use crate::vars::Val;
 
 const FLAGS: &[&str] = &["pattern", "ignorecase", "multiline"];
@@ -46,13 +48,6 @@ const KEPT_MAX: usize = 8;
 const SIZES: [usize; 3] = [1 << 13, 1 << 17, 1 << 20];
 /// A search keeps the places of all groups for each part of the pattern.
 const GROUPS_MAX: usize = 32;
-
-/// A compiled regular expression.
-pub(crate) struct Pattern {
-    regex: Regex,
-    /// The cost of searching one byte.
-    weight: usize,
-}
 
 /// A pattern in the notation of the `regex` crate.
 #[derive(Default)]

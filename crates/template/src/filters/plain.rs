@@ -8,10 +8,12 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use super::{Given, Kind, Pipe, pipe};
 use crate::eval::{Found, Run, SLOW, STEP, is_segment, scalar, short, written, wrong};
+use crate::pipes::{Given, Kind, Pipe, pipe};
 use crate::tree::Op;
-use crate::vars::{Scalar, Val};
+use crate::usage::switch;
+use crate::value::Scalar;
+use crate::vars::Val;
 use crate::{Dialect, TemplateError, Use, Value};
 
 /// All filters except `default`. The parser treats `default` separately, because that filter
@@ -58,13 +60,6 @@ pub(super) fn remade<'v>(
     let text = written(scalar(of)?);
     run.pay(STEP + text.len().saturating_mul(3 * SLOW))?;
     run.made(text.len(), || make(&text))
-}
-
-/// Reads a text as a switch, with the words that Ansible's `bool` accepts.
-pub(crate) fn switch(text: &str) -> Option<bool> {
-    let is_among = |words: &[&str]| words.iter().any(|word| word.eq_ignore_ascii_case(text));
-    let is_true = is_among(&["true", "yes", "on", "1"]);
-    (is_true || is_among(&["false", "no", "off", "0", ""])).then_some(is_true)
 }
 
 fn boolean<'v>(run: &mut Run<'v>, of: &Val<'v>, _: Given<'_, 'v>) -> Found<'v> {

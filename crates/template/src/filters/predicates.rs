@@ -3,10 +3,13 @@
 use std::cmp::Ordering;
 
 use super::texts::{has_end, is_in_case};
-use super::{Given, Pipe, flag, or_none, pipe, present, switch, text};
+use super::{flag, or_none, present, text};
 use crate::eval::{Found, Run, STEP, defined, expected, wrong};
+use crate::pipes::{Given, Pipe, pipe};
 use crate::tree::Op;
-use crate::vars::{Scalar, Val};
+use crate::usage::switch;
+use crate::value::Scalar;
+use crate::vars::Val;
 use crate::{TemplateError, Use};
 
 pub(super) static FILTERS: &[Pipe] = &[

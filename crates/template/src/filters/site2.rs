@@ -7,11 +7,13 @@ use base64::Engine as _;
 use regex::RegexBuilder;
 use serde::Serialize as _;
 
+use super::flag;
 use super::plain::{json, remade, text};
-use super::{Given, Pipe, flag, pipe};
 use crate::TemplateError;
 use crate::eval::{Found, Run, SLOW, STEP, scalar, written, wrong};
-use crate::vars::{Scalar, Val};
+use crate::pipes::{Given, Pipe, pipe};
+use crate::value::Scalar;
+use crate::vars::Val;
 
 pub(super) static FILTERS: &[Pipe] = &[
     pipe("b64encode", &[], 0, |run, of, _| {

@@ -2,11 +2,9 @@
 
 use super::format::padded;
 use super::predicates::is;
-use super::{
-    Given, Pipe, flag, lists, or_none, pipe, plain, present, restring, retext, size, strings, text,
-    whole,
-};
+use super::{flag, lists, or_none, plain, present, restring, retext, size, strings, text, whole};
 use crate::eval::{Found, Run, STEP, wrong};
+use crate::pipes::{Given, Pipe, pipe};
 use crate::vars::Val;
 
 pub(super) static FILTERS: &[Pipe] = &[

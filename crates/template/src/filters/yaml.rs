@@ -6,9 +6,10 @@ use libyaml_safer::{Emitter, Encoding, Event, MappingStyle, ScalarStyle, Sequenc
 use regex::Regex;
 
 use super::maps::ordered;
-use super::{Given, Pipe, flag, pipe, present, whole};
+use super::{flag, present, whole};
 use crate::TemplateError;
 use crate::eval::{Found, Run, STEP, expected, written, wrong};
+use crate::pipes::{Given, Pipe, pipe};
 use crate::vars::Val;
 
 const OPTIONS: &[&str] =

@@ -3,7 +3,7 @@
 use minijinja::machinery::ast;
 
 use super::{Reader, literal};
-use crate::filters::{Kind, Pipe};
+use crate::pipes::{Kind, Pipe};
 use crate::tree::{Expr, Op};
 use crate::{CompileError, Dialect, Read, Value};
 use quorate_base::diag::nearest;

@@ -14,24 +14,11 @@ use minijinja::machinery::{ast, parse, parse_expr};
 
 use self::source::{HEADER, Spacing, measure, without_colons, wrong};
 use super::compiled::Compiled;
-use super::filters::{self, Kind};
+use super::pipes::Kind;
 use super::places::Text;
 use super::tree::{Expr, Line, Part};
-use super::{AtLine, CompileError, Dialect, Finding, Scope, Texts, lint};
+use super::{AtLine, CompileError, Dialect, Finding, Origin, Scope, Texts, filters, lint};
 use quorate_base::diag::Span;
-
-/// Where the text of a template comes from.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Origin<'a> {
-    /// A file, with its path in the site.
-    File(&'a str),
-    /// A string in a declaration.
-    Field,
-    /// A string in a variable or a parameter.
-    Variable,
-    /// A single expression without braces, as in `if`.
-    Expression,
-}
 
 /// The files that a template can include.
 pub trait Includes {

@@ -3,10 +3,11 @@
 use minijinja::machinery::ast;
 
 use super::{Reader, literal};
-use crate::filters::{self, Argument, Kind, Pipe};
-use crate::names::{ROOTS, replacement};
+use crate::names::replacement;
+use crate::pipes::{Argument, Kind, Pipe};
+use crate::read::ROOTS;
 use crate::tree::{Expr, Op};
-use crate::{CompileError, Dialect, Value};
+use crate::{CompileError, Dialect, Value, filters};
 
 impl Reader<'_> {
     pub(super) fn site3_expr(&mut self, expr: &ast::Expr<'_>) -> Result<Expr, CompileError> {

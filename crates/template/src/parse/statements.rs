@@ -2,11 +2,11 @@
 
 use minijinja::machinery::{Span, ast};
 
+use super::Reader;
 use super::source::BRANCHES_MAX;
-use super::{Origin, Reader};
-use crate::names::ROOTS;
+use crate::read::ROOTS;
 use crate::tree::{Expr, Line, Loop, Macro, Part, Sight, Target};
-use crate::{CompileError, Dialect};
+use crate::{CompileError, Dialect, Origin};
 
 const NO_STATEMENT: &str = "only the statements `if`, `for` and `set` are supported";
 
