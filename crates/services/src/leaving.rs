@@ -9,7 +9,7 @@ use super::declared::PartRole;
 use super::gate::{Gate, Subject};
 use super::record::{ServiceRecord, TurnStage};
 use super::tracked::TrackedService;
-use super::turns::TurnEffect;
+use super::turn_effect::TurnEffect;
 use super::view::{HostView, RunState};
 use quorate_base::ident::{HostName, ResourceId};
 

@@ -20,6 +20,7 @@
 #![cfg_attr(not(test), warn(clippy::print_stdout, clippy::print_stderr))]
 
 mod declared;
+mod failures;
 mod gate;
 mod held_runs;
 mod last_entry;
@@ -33,6 +34,7 @@ mod record;
 mod rules;
 mod stops;
 mod tracked;
+mod turn_effect;
 mod turn_wait;
 mod turns;
 mod view;
@@ -45,7 +47,8 @@ pub use self::held_runs::{EndedRun, HeldRuns, RunFate, RunTerms};
 pub use self::locker::{Demand, LockEvent, LockRequest, LockWish, Locker};
 pub use self::primary::SwitchoverRequest;
 use self::record::SavedServices;
-use self::turns::{TurnEffect, Turns};
+use self::turn_effect::TurnEffect;
+use self::turns::Turns;
 use self::view::HostView;
 pub use self::view::{CheckHealth, HostSurroundings};
 use quorate_base::ident::{HostName, ResourceId};

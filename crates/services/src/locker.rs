@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use super::stops::add_failure;
+use super::failures::add_failure;
 use quorate_base::ident::HostName;
 use quorate_base::store::follow::FollowEvent;
 use quorate_base::store::{Committed, Compare, LeaseId, Op, StoreError, Txn};

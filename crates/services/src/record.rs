@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
-use super::stops::add_failure;
+use super::failures::add_failure;
 use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::secrets;
 use quorate_base::spec::{Fields, Value};

@@ -8,14 +8,11 @@ use super::gate::Gate;
 use super::locker::LockWish;
 use super::peers::LockPeers;
 use super::primary::{SwitchoverRequest, SwitchoverStage};
-use super::tracked::{Condition, TrackedService};
+use super::tracked::{Condition, HEAD_START, TrackedService};
 use super::turn_wait::TurnWait;
 use super::view::HostView;
 use quorate_base::ident::HostName;
 use quorate_exchange::locks::Names;
-
-/// How long a healthy host lets an unhealthy one reach the queue first.
-pub(super) const HEAD_START: Duration = Duration::from_secs(1);
 
 /// The next turn of a service.
 pub(super) struct TurnPlan<'a> {

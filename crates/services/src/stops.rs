@@ -3,25 +3,13 @@
 
 use std::time::Duration;
 
+use super::failures::add_failure;
 use super::peers::{LockPeers, PeerState};
 use super::record::{Probation, ServiceRecord, Suspicion, Turn, TurnStage};
 use super::tracked::{Condition, TrackedService};
-use super::turns::TurnEffect;
+use super::turn_effect::TurnEffect;
 use super::view::{HostView, RunState};
 use quorate_exchange::locks::{FailedChange, ServiceChange, ServiceStanding};
-
-/// How many failed changes, and how many earlier ones, a host remembers for one service.
-pub(super) const CHANGES_MAX: usize = 8;
-
-pub(super) fn add_failure(failures: &mut Vec<FailedChange>, mut failure: FailedChange) {
-    let digest = failure.change.digest.clone();
-    for old in failures.extract_if(.., |old| old.change.digest == digest) {
-        failure.was_healthy |= old.was_healthy;
-        old.change.deploys.into_iter().for_each(|deploy| failure.change.add_deploy(deploy));
-    }
-    failures.push(failure);
-    failures.drain(..failures.len().saturating_sub(CHANGES_MAX));
-}
 
 impl ServiceRecord {
     /// The change of the present turn, unless an operator has released it.

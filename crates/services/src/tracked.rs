@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::declared::{PartRole, Service};
+use super::failures::CHANGES_MAX;
 use super::gate::{Gate, Offer, Subject};
 use super::min_up::Outages;
 use super::peers::LockPeers;
@@ -12,9 +13,7 @@ use super::primary::Switchover;
 use super::record::{
     Definitions, ServiceRecord, Turn, TurnStage, are_other_probes, fields_from_json, resource_id,
 };
-use super::rules::HEAD_START;
-use super::stops::CHANGES_MAX;
-use super::turns::TurnEffect;
+use super::turn_effect::TurnEffect;
 use super::view::{CheckHealth, HostView, RunState};
 use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::secrets;
@@ -25,6 +24,9 @@ use quorate_exchange::exports::drains::backends::{Backend, Backends};
 use quorate_exchange::locks::turns::ServiceReport;
 use quorate_exchange::locks::{ServiceChange, ServiceStanding};
 use quorate_kinds::names::UNDO;
+
+/// How long a healthy host lets an unhealthy one reach the queue first.
+pub(super) const HEAD_START: Duration = Duration::from_secs(1);
 
 /// How far the host has got with the wanted definitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -29,15 +29,16 @@ use std::time::Duration;
 
 use super::RecordedProbes;
 use super::declared::{self, Service};
-use super::gate::{DrainReport, Gate, Subject};
+use super::gate::{Gate, Subject};
 use super::locker::{Demand, LockWish};
 use super::peers::LockPeers;
-use super::primary::{SwitchoverRequest, SwitchoverStage};
+use super::primary::SwitchoverStage;
 use super::record::{
     RecordedExport, SavedServices, ServiceRecord, ServiceRecords, TurnStage, resource_id,
 };
 use super::rules::{TurnPlan, TurnRules};
 use super::tracked::TrackedService;
+use super::turn_effect::TurnEffect;
 use super::turn_wait::TurnWait;
 use super::view::{HostSurroundings, HostView};
 use quorate_base::ident::{HostName, ResourceId, listed};
@@ -53,38 +54,6 @@ use quorate_protocol::status::State;
 
 /// How many other hosts a report names. Every waiting deploy reads all reports.
 const NEEDED_HOSTS_MAX: usize = 8;
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum TurnEffect {
-    /// The service may be interrupted. Its probes must run again after it.
-    Open {
-        service: ResourceId,
-        probes: Vec<ResourceId>,
-    },
-    /// The change is made. Each probe must now pass `rise` times within its `timeout`.
-    Prove {
-        service: ResourceId,
-        checks: Vec<ResourceId>,
-    },
-    /// The same for a service that has never worked. The earlier results just no longer count.
-    Recheck {
-        service: ResourceId,
-        checks: Vec<ResourceId>,
-    },
-    /// The next result of each check must show whether the service is still unhealthy.
-    StartOver(Vec<ResourceId>),
-    /// These probes have run with the fields of the record, and must run with their own.
-    RunAgain(Vec<ResourceId>),
-    /// The service owes a restart. With `needs_operator`, it fails until somebody retries it.
-    Repeat {
-        service: ResourceId,
-        needs_operator: bool,
-    },
-    /// A turn has passed or failed.
-    Finished,
-    Drained(DrainReport),
-    SwitchOver(SwitchoverRequest),
-}
 
 /// How the engine must treat the resources of the services.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
