@@ -3,7 +3,7 @@
 
 use serde_json::{Value as Json, json};
 
-use super::show::first_names;
+use super::name_list::first_names;
 use quorate_base::ident::{HostName, ResourceId};
 use quorate_exchange::deploys::export_move::ExportMove;
 use quorate_exchange::deploys::progress::grouped;

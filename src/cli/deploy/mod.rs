@@ -8,6 +8,7 @@ mod forecast;
 mod get;
 mod held;
 mod live;
+mod name_list;
 mod outcome;
 mod plan;
 mod progress;

@@ -5,7 +5,7 @@ use serde_json::{Value as Json, json};
 
 use super::console::DeployConsole;
 use super::held::{self, Held};
-use super::{Approval, EXIT_HOSTS, Output, outcome, show, steps};
+use super::{Approval, EXIT_HOSTS, Output, forecast, outcome, show, steps};
 use crate::cli::confirmation;
 use crate::cli::flags::{Flag, Shared as _};
 use crate::cli::outcome::{CommandResult, Completed};
@@ -13,6 +13,7 @@ use quorate_base::colour::Palette;
 use quorate_base::ident::shown;
 use quorate_exchange::deploys::progress::HostStates;
 use quorate_fleet::connection::Connected;
+use quorate_fleet::deploy::destructive_text;
 use quorate_fleet::deploy::driver::RolloutDriver;
 use quorate_fleet::known::Known;
 use quorate_fleet::plan::check::Checked;
@@ -88,7 +89,7 @@ pub(super) async fn run(
             Ok(Completed::text(already_done(from, &driver.known, options, output)))
         }
         RolloutOutcome::Planned { ids, steps } => {
-            let plan = show::rollback_plan(&driver.checked, &ids, &steps, options, output.json);
+            let plan = rollback_plan(&driver.checked, &ids, &steps, options, output.json);
             Ok(Completed::text(plan))
         }
         RolloutOutcome::RolledBack(rollback) => {
@@ -140,7 +141,7 @@ fn current_states(known: &Known, output: &Output) -> String {
 /// The output if the deploy `from` was rolled back before.
 fn already_done(from: u64, known: &Known, options: &Options, output: &Output) -> String {
     if output.json && options.dry_run {
-        return show::rollback_plan(&Checked::default(), &[], &[], options, true);
+        return rollback_plan(&Checked::default(), &[], &[], options, true);
     }
     if output.json {
         return current_states(known, output);
@@ -148,4 +149,38 @@ fn already_done(from: u64, known: &Known, options: &Options, output: &Output) ->
     let back = known.deploys.get(from).and_then(|record| record.rolled_back.as_ref());
     let by = back.map(|back| shown(&back.by)).unwrap_or_default();
     format!("nothing to do: deploy {from} was already rolled back by {by}\n")
+}
+
+/// The plan for rolling back the deploys `ids`.
+fn rollback_plan(
+    checked: &Checked,
+    ids: &[u64],
+    steps: &[Vec<String>],
+    options: &Options,
+    json: bool,
+) -> String {
+    if json {
+        let mut document = json!({"v": 1, "rolls_back": ids});
+        if !steps.is_empty() {
+            document["steps"] = json!(steps);
+        }
+        return show::plan_document(document, checked, options.diff);
+    }
+    let groups = show::changes(checked, options.diff, |_| true);
+    let mut lines = if groups.is_empty() {
+        "nothing would change\n".to_owned()
+    } else {
+        show::change_lines(&groups, Palette::stdout())
+    };
+    lines += &destructive_text::change_lines(&checked.harms, Palette::stdout());
+    lines += &forecast::lines(checked);
+    lines.extend((0..steps.len()).map(|at| show::rollback_step(steps, at)));
+    let flags = confirmation::flag(&checked.harms) + &show::steps_flag(&options.steps);
+    let from = ids.last().copied().unwrap_or_default();
+    let to = options.to.map(|to| format!(" {to}")).unwrap_or_default();
+    format!(
+        "a rollback of deploy {}:\n{lines}to apply this plan: {}{flags}{to}\n",
+        show::numbers(ids),
+        show::rollback_command(from)
+    )
 }

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use serde_json::{Value as Json, json};
 
+use super::name_list::first_names;
 use super::{forecast, now_seconds};
 use crate::cli::confirmation;
 use crate::cli::request::table;
@@ -19,7 +20,6 @@ use quorate_exchange::deploys::progress::{HostState, grouped};
 use quorate_fleet::ask::plain;
 use quorate_fleet::deploy::destructive_text;
 use quorate_fleet::deploy::secrets::NewReaders;
-use quorate_fleet::deploy::source::shown_path;
 use quorate_fleet::known::Known;
 use quorate_fleet::plan::check::Checked;
 use quorate_fleet::plan::preview::{Difference, ResourceChange};
@@ -280,7 +280,7 @@ fn change_line(
 }
 
 /// Lists the resource changes of each host. Hosts with identical changes share one entry.
-fn changes(
+pub(super) fn changes(
     checked: &Checked,
     diff: bool,
     only: impl Fn(&Difference) -> bool,
@@ -296,7 +296,7 @@ fn changes(
     groups.into_iter().map(|(lines, hosts)| (hosts.join(" "), lines)).collect()
 }
 
-fn change_lines(groups: &[(String, Vec<ChangeLine>)], palette: Palette) -> String {
+pub(super) fn change_lines(groups: &[(String, Vec<ChangeLine>)], palette: Palette) -> String {
     let lines = || groups.iter().flat_map(|(_, lines)| lines);
     let width = lines().map(|([_, id, _], _)| id.chars().count()).max().unwrap_or_default();
     let firsts = groups.iter().map(|(hosts, _)| hosts.len()).filter(|it| *it <= HOSTS_WIDTH_MAX);
@@ -345,17 +345,6 @@ pub(in crate::cli) fn undone(checked: &Checked) -> String {
     text
 }
 
-pub(super) fn first_names(mut resources: impl Iterator<Item = impl ToString>) -> String {
-    const NAMED: usize = 20;
-    let mut names =
-        Vec::from_iter(resources.by_ref().take(NAMED).map(|id| shown_path(&id.to_string())));
-    let more = resources.count();
-    if more > 0 {
-        names.push(format!("{more} more"));
-    }
-    names.join(", ")
-}
-
 /// Lists the resources that a rollback removes or leaves in place, and says what to do about them.
 pub(super) fn dropped(checked: &Checked) -> String {
     use Difference::{Deleted, Dropped, PartLeft, Removed};
@@ -371,7 +360,7 @@ pub(super) fn dropped(checked: &Checked) -> String {
 }
 
 /// Prints `document` with the changes of each host, and with the commands that they run.
-fn plan_document(mut document: Json, checked: &Checked, diff: bool) -> String {
+pub(super) fn plan_document(mut document: Json, checked: &Checked, diff: bool) -> String {
     // One tree for all hosts would take far more memory than its text.
     let hosts = checked.changes.iter().map(|(host, changes)| {
         let one = |([mark, resource, what], lines): ChangeLine| {
@@ -414,40 +403,6 @@ pub(super) fn numbers(ids: &[u64]) -> String {
 pub(super) fn steps_flag(steps: &[Step]) -> String {
     let steps = Vec::from_iter(steps.iter().map(ToString::to_string));
     if steps.is_empty() { String::new() } else { format!(" --steps {}", word(&steps.join(","))) }
-}
-
-/// The plan for rolling back the deploys `ids`.
-pub(super) fn rollback_plan(
-    checked: &Checked,
-    ids: &[u64],
-    steps: &[Vec<String>],
-    options: &super::rollback::Options,
-    json: bool,
-) -> String {
-    if json {
-        let mut document = json!({"v": 1, "rolls_back": ids});
-        if !steps.is_empty() {
-            document["steps"] = json!(steps);
-        }
-        return plan_document(document, checked, options.diff);
-    }
-    let groups = changes(checked, options.diff, |_| true);
-    let mut lines = if groups.is_empty() {
-        "nothing would change\n".to_owned()
-    } else {
-        change_lines(&groups, Palette::stdout())
-    };
-    lines += &destructive_text::change_lines(&checked.harms, Palette::stdout());
-    lines += &forecast::lines(checked);
-    lines.extend((0..steps.len()).map(|at| rollback_step(steps, at)));
-    let flags = confirmation::flag(&checked.harms) + &steps_flag(&options.steps);
-    let from = ids.last().copied().unwrap_or_default();
-    let to = options.to.map(|to| format!(" {to}")).unwrap_or_default();
-    format!(
-        "a rollback of deploy {}:\n{lines}to apply this plan: {}{flags}{to}\n",
-        numbers(ids),
-        rollback_command(from)
-    )
 }
 
 pub(super) fn plan(
