@@ -66,7 +66,7 @@ impl TrackedService {
             return None;
         }
 
-        gate.end(&self.subject());
+        gate.end_interruption(&self.subject());
         self.record.turn = None;
         self.is_revised = true;
         Some(TurnEffect::Recheck { service: self.id.clone(), checks: Vec::new() })

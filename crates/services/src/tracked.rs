@@ -777,7 +777,7 @@ impl TrackedService {
                 None
             }
             Some(TurnStage::Changing | TurnStage::Away) => {
-                gate.end(&self.subject());
+                gate.end_interruption(&self.subject());
                 self.enter(TurnStage::Checking);
                 if !self.record.has_worked && !self.service.is_command {
                     self.record.turn = None;

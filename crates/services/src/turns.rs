@@ -27,7 +27,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::RecordedProbes;
 use super::declared::{self, Service};
 use super::gate::{Gate, Subject};
 use super::locker::{Demand, LockWish};
@@ -43,6 +42,7 @@ use super::turn_wait::TurnWait;
 use super::view::{HostSurroundings, HostView};
 use quorate_base::ident::{HostName, ResourceId, listed};
 use quorate_base::secrets;
+use quorate_base::spec::Fields;
 use quorate_engine::graph::Graph;
 use quorate_engine::scheduler::Engine;
 use quorate_exchange::exports::Address;
@@ -54,6 +54,9 @@ use quorate_protocol::status::State;
 
 /// How many other hosts a report names. Every waiting deploy reads all reports.
 const NEEDED_HOSTS_MAX: usize = 8;
+
+/// The probes that a monitor checks with other fields than the graph has, or not at all.
+pub type RecordedProbes = BTreeMap<ResourceId, Option<Fields>>;
 
 /// How the engine must treat the resources of the services.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -224,7 +227,7 @@ impl Turns {
                 restrictions.exempt.insert(tracked.id.clone());
             }
         }
-        gate.declare(backends, &self.other_exports);
+        gate.declare_backends(backends, &self.other_exports);
         Some(restrictions)
     }
 
@@ -242,7 +245,7 @@ impl Turns {
 
         let mut effects = Vec::new();
         for (id, tracked) in self.services.extract_if(.., |_, own| own.has_left(host)) {
-            gate.end(&tracked.subject());
+            gate.end_interruption(&tracked.subject());
             self.rest.services.insert(id.to_string(), tracked.into_lost_record());
             self.is_revised = true;
             effects.push(TurnEffect::Recheck { service: id, checks: Vec::new() });
@@ -437,10 +440,10 @@ impl Turns {
             }
             if needed.contains(&tracked.id) {
                 tracked.wants_since.get_or_insert(now);
-                gate.ask_for_turn(&tracked.id, tracked.only_reloads(host));
+                gate.request_turn(&tracked.id, tracked.only_reloads(host));
                 gate.note_rename(&tracked.subject(), tracked.awaits_rename());
             } else if tracked.wants_since.take().is_some() {
-                gate.end(&tracked.subject());
+                gate.end_interruption(&tracked.subject());
             }
         }
     }
@@ -450,7 +453,7 @@ impl Turns {
         let rules = self.rules(now, gate, host);
         let demands = self.wanting().map(|own| (own.subject(), rules.reliant_collectors(own)));
         for (subject, collectors) in Vec::from_iter(demands) {
-            gate.insist_on(&subject, collectors);
+            gate.require_collectors(&subject, collectors);
         }
     }
 

@@ -3,9 +3,10 @@
 
 use std::time::Duration;
 
-use super::turn_wait::TurnWait;
-use super::view::RunState;
-use super::{CheckHealth, HostServices, HostSurroundings, Subject};
+use super::HostServices;
+use crate::gate::Subject;
+use crate::turn_wait::TurnWait;
+use crate::view::{CheckHealth, HostSurroundings, RunState};
 use quorate_base::ident::ResourceId;
 use quorate_engine::scheduler::Engine;
 use quorate_exchange::questions::DrainState;
@@ -15,7 +16,7 @@ use quorate_protocol::verdict::{WaitCause, WaitReason};
 impl HostServices {
     /// How far an interruption has got. `None` unless it is under way.
     pub fn drain_state(&self, subject: &Subject) -> Option<DrainState> {
-        let state = self.gate.state(subject)?;
+        let state = self.gate.drain_state(subject)?;
         Some(match (subject, self.turns.wait_of(subject), state) {
             (Subject::Reboot, Some(wait), _) => DrainState::Locked(wait.to_string()),
             (.., state) => state,
@@ -24,7 +25,7 @@ impl HostServices {
 
     /// Why a resource may not interrupt its service yet.
     pub fn note_of(&self, id: &ResourceId) -> Option<String> {
-        let state = self.gate.state(&Subject::Resource(id.clone()))?;
+        let state = self.gate.drain_state(&Subject::Resource(id.clone()))?;
         state.is_waiting().then(|| state.text().to_owned())
     }
 
