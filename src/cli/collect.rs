@@ -232,15 +232,11 @@ fn choose(
 
 /// With `steps_of`, only the exports of that name need their steps.
 fn explain_agent(which: &Which, steps_of: Option<&str>) -> Result<Vec<Explained>, CommandError> {
-    if let Some(name) = steps_of {
-        let (_, answer) =
-            which.send(&socket::explain_question(name)).map_err(CommandError::failed)?;
-        // An older agent rejects this request.
-        if let Ok(all) = serde_json::from_str(&answer) {
-            return Ok(all);
-        }
-    }
-    let answer = which.answer(Topic::Collect).map_err(CommandError::failed)?;
+    let question = match steps_of {
+        Some(name) => socket::explain_question(name),
+        None => socket::question(Topic::Collect, false),
+    };
+    let (_, answer) = which.send(&question).map_err(CommandError::failed)?;
     serde_json::from_str(&answer)
         .map_err(|why| CommandError::failed(format!("{}: {why}", super::UNEXPECTED_ANSWER)))
 }
