@@ -101,7 +101,7 @@ impl<'a> Cluster<'a> {
             status.problem = Some(Problem::Store.into());
         }
 
-        // Older agents, such as 0.6.0, report neither roles nor groups.
+        // A host without roles and groups is grouped by its label `role`.
         let mut groups = record.groups.clone();
         if groups.is_empty() && record.roles.is_empty() {
             groups.extend(self.mirror.settings(name).labels().get("role").cloned());
