@@ -20,7 +20,9 @@ use quorate_fleet::connection::{block_on, operator};
 use quorate_fleet::progress::{interruptible, line, result_line, say};
 use quorate_fleet::roll::gate::Gate;
 use quorate_fleet::roll::link::{Link, SshHost};
-use quorate_fleet::roll::{Roll, Row, Stage, revive};
+use quorate_fleet::roll::{
+    OnFailure, OnUnavailable, Roll, RollStart, RollState, Row, Stage, revive,
+};
 use quorate_fleet::rollout::steps::Step;
 use quorate_fleet::select::select;
 use quorate_fleet::ssh::{Destination, Package};
@@ -393,6 +395,8 @@ impl Manner {
             own: HostName::parse(&access.host).ok(),
         };
         let stored = work.package.as_ref().filter(|_| work.servers.is_empty());
+        let on_unavailable =
+            if self.skip_unavailable { OnUnavailable::Skip } else { OnUnavailable::Refuse };
         let mut roll = Roll {
             link: &Link { store: store_access::connect(access.clone()), ssh },
             access,
@@ -401,10 +405,10 @@ impl Manner {
             gate: (!work.is_ungated).then_some(gate),
             serial: self.serial.count(hosts.len()).max(1),
             wait: self.wait,
-            is_resumed: self.resume.is_some(),
-            keep_going: work.keep_going,
-            skip_unavailable: self.skip_unavailable,
-            rows: not_started(hosts),
+            start: if self.resume.is_some() { RollStart::Resume } else { RollStart::Fresh },
+            on_failure: if work.keep_going { OnFailure::KeepGoing } else { OnFailure::Halt },
+            on_unavailable,
+            state: RollState::new(hosts),
             print: &|host, row| self.print_row(host, row),
         };
         if self.dry_run {
@@ -414,7 +418,7 @@ impl Manner {
         let ended = interruptible(INTERRUPTED, roll.run()).await;
         roll.note_shown_failures().await;
         lock::release().await;
-        rows.extend(roll.rows);
+        rows.extend(roll.state.into_rows());
         Ok(ended)
     }
 
@@ -469,7 +473,7 @@ impl Manner {
 }
 
 fn not_started(hosts: impl IntoIterator<Item = HostName>) -> Rows {
-    hosts.into_iter().map(|host| (host, Row::new(Stage::NotStarted, "not started"))).collect()
+    RollState::new(hosts).into_rows().collect()
 }
 
 impl Work<'_> {

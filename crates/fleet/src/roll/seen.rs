@@ -2,10 +2,10 @@
 //!
 //! The key `ask-data/seen/JOB/HOST` lists them. It has digests, because every host can read it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::Row;
+use super::state::{RollState, Row};
 use crate::CommandError;
 use crate::ask::put;
 use crate::known::silent;
@@ -27,9 +27,9 @@ fn digests(row: &Row) -> BTreeSet<String> {
 pub(super) async fn note(
     store: &dyn Store,
     id: &JobId,
-    rows: &BTreeMap<HostName, Row>,
+    state: &RollState,
 ) -> Result<(), StoreError> {
-    let failed: Vec<_> = rows.iter().filter(|(_, row)| !row.failures.is_empty()).collect();
+    let failed: Vec<_> = state.final_rows().filter(|(_, row)| !row.failures.is_empty()).collect();
     if failed.is_empty() {
         return Ok(());
     }
@@ -45,12 +45,12 @@ pub(super) async fn note(
 pub(super) async fn hosts(
     store: &dyn Store,
     id: &JobId,
-    rows: &BTreeMap<HostName, Row>,
+    state: &RollState,
 ) -> Result<Vec<HostName>, CommandError> {
     let entries = store.range(&prefix(id)).await.map_err(silent)?.entries;
     let is_seen = |entry: quorate_base::store::Entry| {
         let host = HostName::parse(entry.key.strip_prefix(&prefix(id))?).ok()?;
-        let now = digests(rows.get(&host)?);
+        let now = digests(state.final_row(&host)?);
         (!now.is_empty() && now.is_subset(&decode(&entry.value)?)).then_some(host)
     };
     Ok(entries.into_iter().filter_map(is_seen).collect())
