@@ -1,4 +1,17 @@
-//! The work of the commands that act on other hosts. `cli` adds the arguments and the output.
+//! The work of the commands that set up and operate a cluster. The root crate's `cli` adds their
+//! arguments and prints their results.
+//!
+//! | Subject | Modules |
+//! |---|---|
+//! | Deploys | [`plan`] predicts one, [`rollout`] decides its steps, [`deploy`] does the I/O |
+//! | Jobs and rolling restarts of the agents | [`roll`] |
+//! | Adding and removing hosts | [`setup`], [`invitation`], [`removal`], `copy` |
+//! | Snapshots | [`backup`], [`restore`] |
+//! | `quorate apply` | [`once`] |
+//! | Watching a cluster | [`view`], [`subscription`] |
+//! | Reaching the store | [`connection`], [`lock`]; [`known`] and [`select`] read its hosts |
+//! | Reaching a host | [`ask`], [`recipient`], [`voter`], [`ssh`] |
+//! | Shared by the commands | [`progress`], [`findings`], [`summary`], [`paths`], `error` |
 
 #![expect(missing_docs, reason = "a name that only the crates above use may speak for itself")]
 #![cfg_attr(not(test), warn(clippy::print_stdout, clippy::print_stderr))]
