@@ -187,7 +187,7 @@ impl World {
         let voters = self.etcd.voters();
         let others = voters.iter().filter(|id| Some(**id) != host.folder.member);
         let up = others.filter(|id| self.probe(host.group, **id).is_some()).count();
-        Event::ChildEnded { cause, others: up >= quorum(voters.len()) }
+        Event::EtcdExited { cause, others: up >= quorum(voters.len()) }
     }
 
     fn archive(&mut self, i: usize) {
@@ -236,7 +236,7 @@ impl World {
     /// Advances the agent's current command, if that command is waiting for an answer from the
     /// cluster.
     fn go_on(&mut self, i: usize, agent: &mut Agent) {
-        let done = match agent.membership.in_hand() {
+        let done = match agent.membership.pending_command() {
             Some(Command::Accept { .. }) if self.ask(i) == Some(Luck::Good) => {
                 self.found(i);
                 Some(Event::Done)
@@ -364,7 +364,7 @@ impl World {
         if agent.membership.awaits_claim() && agent.claim != agent.held {
             self.tell(i, agent, Event::Claim);
         }
-        if !agent.membership.awaits_order() || !self.led(i) {
+        if !agent.membership.awaits_nomination() || !self.led(i) {
             return;
         }
         let order = self.etcd.get(&PerHost::Nominate.of(&self.hosts[i].name));
@@ -420,7 +420,7 @@ impl World {
         let mut commands = Vec::new();
         if let Some(cause) = ended {
             let removed = cause == Cause::Logged(Class::Removed);
-            commands.extend(ladder.step(now, leave::Event::ChildEnded { removed }));
+            commands.extend(ladder.step(now, leave::Event::EtcdExited { removed }));
         }
         if ladder.until().is_some_and(|until| until <= now) {
             commands.extend(ladder.step(now, leave::Event::Time));
@@ -499,7 +499,7 @@ impl World {
             }
             leave::Command::Term | leave::Command::Kill => {
                 self.hosts[i].child = None;
-                Some(leave::Event::ChildEnded { removed: false })
+                Some(leave::Event::EtcdExited { removed: false })
             }
             leave::Command::Tell(_) => None,
             leave::Command::Exit => {

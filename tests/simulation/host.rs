@@ -283,7 +283,7 @@ impl Host<'_> {
             HostEvent::Watched(reader, event) => self.take(reader, event),
             HostEvent::Timer(timer) if self.process.timers.get(&timer) == Some(&self.world.now) => {
                 self.process.timers.remove(&timer);
-                self.time_came(timer)?;
+                self.handle_timers(timer)?;
             }
             HostEvent::Timer(_) => {}
             HostEvent::Engine(event) => self.feed(event)?,
@@ -358,7 +358,7 @@ impl Host<'_> {
         Ok(())
     }
 
-    fn time_came(&mut self, timer: Timer) -> Step {
+    fn handle_timers(&mut self, timer: Timer) -> Step {
         let uptime = self.uptime();
         let reaches_store = self.reaches_store();
         let process = &mut *self.process;
@@ -366,16 +366,16 @@ impl Host<'_> {
             Timer::NewLabels => {
                 if let Some(bytes) = process.labels.keep() {
                     self.machine.state.labels = bytes;
-                    let site = process.labels.grants();
+                    let site = process.labels.settings();
                     if site != *process.desired.inputs().site {
-                        process.desired.set_site(Arc::new(site));
+                        process.desired.set_operator_settings(Arc::new(site));
                     }
                 }
             }
             Timer::NewExports => process.desired.set_exports(process.view.clone()),
             Timer::NewEvents | Timer::Tracker => return self.update_view(),
             Timer::NewOwnRecords | Timer::Publisher => self.publish(),
-            Timer::Desired => process.desired.time_came(uptime),
+            Timer::Desired => process.desired.handle_timers(uptime),
             Timer::StoreClock => {
                 process.tracker.count(reaches_store.then_some(STORE_CLOCK_STEP));
                 return self.update_view();
@@ -524,7 +524,7 @@ impl Host<'_> {
         let Process { publisher, publisher_state, sealer, desired, .. } = &mut *self.process;
         let next = runtime.block_on(async {
             tokio::time::advance(*now - epoch.elapsed()).await;
-            publisher.look(publisher_state, sealer).await
+            publisher.step(publisher_state, sealer).await
         });
         desired.set_published(publisher.view.borrow().clone());
 

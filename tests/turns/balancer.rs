@@ -113,7 +113,9 @@ impl Balancer {
             } else {
                 Standing::Dropped
             };
-            agent.services.hear_collectors(round.number, Collectors([(name(), standing)].into()));
+            agent
+                .services
+                .take_collector_answers(round.number, Collectors([(name(), standing)].into()));
             agent.wake();
         }
     }

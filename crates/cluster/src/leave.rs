@@ -120,7 +120,7 @@ pub enum Event {
     /// etcd has exited. The field `removed` is true if the end of etcd's log reports the removal of
     /// this member. If `removed` is false, the member may still exist, and its data may still be
     /// needed.
-    ChildEnded {
+    EtcdExited {
         /// Whether the local etcd member was removed from the cluster.
         removed: bool,
     },
@@ -199,7 +199,7 @@ impl Leave {
                 // begun.
                 if mode < Mode::Hurry { Vec::new() } else { self.press(now) }
             }
-            Event::ChildEnded { removed } => {
+            Event::EtcdExited { removed } => {
                 self.child = false;
                 self.child_ended(removed, now)
             }
@@ -327,8 +327,8 @@ impl Leave {
 mod tests {
     use super::*;
 
-    const ENDED: Event = Event::ChildEnded { removed: false };
-    const REMOVED: Event = Event::ChildEnded { removed: true };
+    const ENDED: Event = Event::EtcdExited { removed: false };
+    const REMOVED: Event = Event::EtcdExited { removed: true };
     const SEEN: Event = Event::Seen { alone: false, quorum: true };
     const VOTER: RoleAtLeave = RoleAtLeave { child: true, member: true };
     /// If the host stays a member, its shutdown ends with these commands.
@@ -487,7 +487,7 @@ mod tests {
                 if said.last() == Some(&Command::Kill) {
                     event = ENDED;
                 }
-                ended |= matches!(event, Event::ChildEnded { .. });
+                ended |= matches!(event, Event::EtcdExited { .. });
                 now = ladder.until().unwrap_or(now);
                 let more = ladder.step(now, event);
                 // The state machine must never return `Archive` while etcd is still running.

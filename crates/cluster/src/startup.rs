@@ -20,16 +20,16 @@ pub(crate) const KEEP_THE_DATA: &str = "this host may have the last copy of its 
 
 /// Chooses the first step of a starting agent.
 pub fn decide(facts: StartFacts) -> Start {
-    use Start::{Archive, DiskLost, FinishLeaving, Found, FoundAgain, Spawn};
+    use Start::{Archive, CreateCluster, CreateClusterAgain, DiskLost, FinishLeaving, Spawn};
 
     match (facts.server, decide_as_if_etcd_can_run(facts)) {
-        (Server::Never, Found) => Start::RefuseNoSeeds,
-        (Server::Nowhere, Found | FoundAgain) => Start::RefuseNoEtcd,
+        (Server::Never, CreateCluster) => Start::RefuseNoSeeds,
+        (Server::Nowhere, CreateCluster | CreateClusterAgain) => Start::RefuseNoEtcd,
         // A host that cannot run etcd acts as a client. The host keeps any old etcd data, since
         // someone may install etcd again.
         (
             Server::Never | Server::Nowhere,
-            FoundAgain | Spawn | Archive | DiskLost | FinishLeaving,
+            CreateClusterAgain | Spawn | Archive | DiskLost | FinishLeaving,
         ) => Start::Seek,
         (_, first_step) => first_step,
     }
@@ -45,9 +45,9 @@ fn decide_as_if_etcd_can_run(facts: StartFacts) -> Start {
         Phase::None if facts.data != DataOwner::None => Start::RefuseData,
         Phase::None if facts.contact == Foreign => Start::RefuseForeign,
         Phase::None if facts.seeds || facts.knows_cluster => Start::Seek,
-        Phase::None => Start::Found,
+        Phase::None => Start::CreateCluster,
 
-        Phase::Bootstrapping => Start::FoundAgain,
+        Phase::Bootstrapping => Start::CreateClusterAgain,
 
         Phase::Joining => match facts.contact {
             Answers(Listed::Yes) if facts.data == DataOwner::Foreign => Start::Archive,
@@ -84,10 +84,10 @@ fn decide_as_if_etcd_can_run(facts: StartFacts) -> Start {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Start {
     /// Create a cluster, with a new UUID and a new `--initial-cluster-token`.
-    Found,
+    CreateCluster,
     /// Resume an interrupted creation of the cluster, with the stored UUID and token. This is safe,
     /// because no host can have joined yet.
-    FoundAgain,
+    CreateClusterAgain,
     /// Contact the seeds and stored endpoints until one answers. Then offer to become a member.
     Seek,
     /// Start etcd with the stored list of members.
@@ -118,8 +118,8 @@ impl Start {
     /// Describes the action for the log.
     pub fn describe(self) -> &'static str {
         match self {
-            Start::Found => "create a cluster",
-            Start::FoundAgain => {
+            Start::CreateCluster => "create a cluster",
+            Start::CreateClusterAgain => {
                 "create the cluster again, because the last attempt was interrupted"
             }
             Start::Seek => "look for the cluster",
@@ -324,7 +324,7 @@ mod tests {
             let clean = facts.phase == Phase::None && facts.data == DataOwner::None;
             let alone = !facts.seeds && !facts.knows_cluster && facts.contact != Foreign;
             let able = facts.server == Server::Etcd;
-            assert_eq!(decide(facts) == Start::Found, clean && alone && able, "{facts:?}");
+            assert_eq!(decide(facts) == Start::CreateCluster, clean && alone && able, "{facts:?}");
         }
     }
 
@@ -335,8 +335,8 @@ mod tests {
             let never = facts.server == Server::Never;
             let want = match served {
                 Start::RefuseData | Start::RefuseLost | Start::RefuseForeign => served,
-                Start::Found if never => Start::RefuseNoSeeds,
-                Start::Found | Start::FoundAgain if !never => Start::RefuseNoEtcd,
+                Start::CreateCluster if never => Start::RefuseNoSeeds,
+                Start::CreateCluster | Start::CreateClusterAgain if !never => Start::RefuseNoEtcd,
                 _ => Start::Seek,
             };
             assert_eq!(decide(facts), want, "{facts:?}");
@@ -420,8 +420,8 @@ mod tests {
             (Phase::None, DataOwner::None, Answers(Listed::No), Start::Seek),
             (Phase::None, Ours, Silent, Start::RefuseData),
             (Phase::None, Ours, Foreign, Start::RefuseData),
-            (Phase::Bootstrapping, DataOwner::None, Silent, Start::FoundAgain),
-            (Phase::Bootstrapping, Ours, Silent, Start::FoundAgain),
+            (Phase::Bootstrapping, DataOwner::None, Silent, Start::CreateClusterAgain),
+            (Phase::Bootstrapping, Ours, Silent, Start::CreateClusterAgain),
             (Phase::Joining, DataOwner::None, Answers(Listed::Yes), Start::Spawn),
             (Phase::Joining, Ours, Answers(Listed::Yes), Start::Spawn),
             (Phase::Joining, DataOwner::None, Answers(Listed::No), Start::Archive),

@@ -226,7 +226,7 @@ fn site_of(
     let record = record.filter(|record| record.on);
     let proved = record.as_ref().map(|_| 0);
     let auth = users.zip(record).map(|(entry, record)| (entry.revision, record.channels));
-    (Arc::new(OperatorSettings { proved, complete: true, ..records.grants() }), auth)
+    (Arc::new(OperatorSettings { proved, complete: true, ..records.settings() }), auth)
 }
 
 fn members([_, _, members, _]: &[Snapshot; 4]) -> BTreeSet<HostName> {

@@ -369,7 +369,7 @@ impl Gate {
 // The state of the interruptions.
 impl Gate {
     /// Whether an interruption for the subject is under way, in any phase.
-    pub fn has_asked(&self, subject: &Subject) -> bool {
+    pub fn has_interruption(&self, subject: &Subject) -> bool {
         self.interruptions.contains_key(subject)
     }
 

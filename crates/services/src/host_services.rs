@@ -174,7 +174,7 @@ impl HostServices {
     }
 
     /// Takes the answers of the collecting hosts to a [`crate::Round`] of the gate.
-    pub fn hear_collectors(&mut self, round: u64, collectors: Collectors) {
+    pub fn take_collector_answers(&mut self, round: u64, collectors: Collectors) {
         self.gate.take_answers(round, collectors);
     }
 

@@ -383,7 +383,7 @@ impl Turns {
         }
 
         let is_host_leaving =
-            gate.has_asked(&Subject::Reboot) || gate.has_asked(&Subject::Maintenance);
+            gate.has_interruption(&Subject::Reboot) || gate.has_interruption(&Subject::Maintenance);
         for tracked in self.services.values_mut() {
             let is_wanted = is_host_leaving || tracked.wants_since.is_some();
             if !is_wanted {
@@ -651,7 +651,7 @@ impl Turns {
         }
 
         for subject in [Subject::Reboot, Subject::Maintenance] {
-            if !gate.has_asked(&subject) {
+            if !gate.has_interruption(&subject) {
                 continue;
             }
             let mut present = Vec::from_iter(self.services.values());
@@ -683,8 +683,8 @@ impl Turns {
     fn kept_locks(&self, gate: &Gate) -> Names {
         let mut locks = self.inherited.clone().unwrap_or_default();
         for tracked in self.services.values() {
-            let is_returning =
-                tracked.stage() == Some(TurnStage::Away) && !gate.has_asked(&Subject::Maintenance);
+            let is_returning = tracked.stage() == Some(TurnStage::Away)
+                && !gate.has_interruption(&Subject::Maintenance);
             let waits = self.waits.keys().any(|subject| tracked.depends_on(subject));
             if tracked.stage() == Some(TurnStage::Changing)
                 || tracked.switchover.stage == SwitchoverStage::Running

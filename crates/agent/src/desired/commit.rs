@@ -71,7 +71,7 @@ impl Desired {
                 self.commit(candidate);
                 self.effects.push_back(Effect::Accepted);
             }
-            // `set_site` schedules another attempt when the labels arrive.
+            // `set_operator_settings` schedules another attempt when the labels arrive.
             Err(Obstacle::NeedsLabels) => {}
             Err(Obstacle::NeedsFirstAnswers(asking)) => {
                 self.await_first_answers(&asking, Task::TryNewest);

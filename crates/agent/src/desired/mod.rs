@@ -165,7 +165,7 @@ impl Desired {
     }
 
     /// Takes the labels of all hosts, and the export policy.
-    pub fn set_site(&mut self, site: Arc<OperatorSettings>) {
+    pub fn set_operator_settings(&mut self, site: Arc<OperatorSettings>) {
         let labels = site.labels(&self.inputs.me.host);
         let is_relabelled = labels != self.inputs.me.labels;
         self.inputs.me.labels = labels;
@@ -333,13 +333,13 @@ impl Desired {
         }
     }
 
-    /// When to call [`Self::time_came`].
+    /// When to call [`Self::handle_timers`].
     pub fn next_due(&self) -> Option<Duration> {
         self.next_export_check().into_iter().chain(self.reload_deadline()).min()
     }
 
     /// Schedules the tasks whose timers have expired.
-    pub fn time_came(&mut self, now: Duration) {
+    pub fn handle_timers(&mut self, now: Duration) {
         if self.next_export_check().is_some_and(|due| due <= now) {
             self.schedule_export_check();
         }
@@ -351,7 +351,8 @@ impl Desired {
     /// When the exports must be checked again, even if they do not change.
     fn next_export_check(&self) -> Option<Duration> {
         // A plan that fails cannot advance the timers of the rules.
-        let rules_due = if self.failure.is_none() { self.active.planner.next_look() } else { None };
+        let rules_due =
+            if self.failure.is_none() { self.active.planner.next_step_at() } else { None };
         [rules_due, self.completeness.settles_at].into_iter().flatten().min()
     }
 

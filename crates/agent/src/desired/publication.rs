@@ -74,7 +74,7 @@ impl Publication {
                 }
                 _ => {
                     // No resource has this ID, so the store keeps what it has.
-                    let name = format!("{}/{}", export.slot(), export.name);
+                    let name = format!("{}/{}", export.topic(), export.name);
                     export.awaits = Some(ResourceId::new(WAITS, name));
                 }
             }
@@ -244,7 +244,7 @@ impl Desired {
         ready.all(|export| {
             let address = export.address(&self.inputs.me.host);
             view.exports.binary_search_by(|read| read.address.cmp(&address)).is_ok()
-                || !view.slots.contains(&export.slot())
+                || !view.slots.contains(&export.topic())
         })
     }
 

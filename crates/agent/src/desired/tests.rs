@@ -43,7 +43,7 @@ fn running(text: &str) -> Desired {
 fn set_role(desired: &mut Desired, role: &str) {
     let info = HostInfo { labels: [("role".into(), role.into())].into(), ..HostInfo::default() };
     let hosts = [(host("h1"), info)].into();
-    desired.set_site(Arc::new(OperatorSettings {
+    desired.set_operator_settings(Arc::new(OperatorSettings {
         complete: true,
         hosts,
         ..OperatorSettings::default()
@@ -85,7 +85,7 @@ fn one_export() -> ExportsView {
         from: host("h2"),
         name: "/b".into(),
     };
-    let slots = [address.slot()].into();
+    let slots = [address.topic()].into();
     let content = Content::Fields(Fields::from([("content", Value::Str("x".into()))]));
     let export = Export {
         address,
@@ -104,7 +104,7 @@ fn effects(desired: &mut Desired) -> Vec<&'static str> {
 
 fn effects_at(desired: &mut Desired, now: Duration) -> Vec<&'static str> {
     let engine = Engine::new(scheduler::Options { converged_after: None });
-    desired.time_came(now);
+    desired.handle_timers(now);
     let mut names = Vec::new();
     while let Some(effect) = desired.next_effect(now, &engine) {
         names.push(match effect {

@@ -106,7 +106,7 @@ impl Agent {
             self.publish_started_exports();
         }
 
-        self.desired.set_site(settings);
+        self.desired.set_operator_settings(settings);
         self.exports_changed().await;
     }
 

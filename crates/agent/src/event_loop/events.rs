@@ -285,7 +285,7 @@ impl Agent {
 
         let uptime = now - self.executor.clock.start;
         if self.desired.next_due().is_some_and(|due| due <= uptime) {
-            self.desired.time_came(uptime);
+            self.desired.handle_timers(uptime);
             self.exports_changed().await;
         }
 

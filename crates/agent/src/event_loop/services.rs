@@ -155,7 +155,7 @@ impl Agent {
 
         let Draining { drain, reboot_expires, .. } = &mut self.draining;
         if let Some((round, collectors)) = drain.answers.borrow_and_update().clone() {
-            services.hear_collectors(round, collectors);
+            services.take_collector_answers(round, collectors);
         }
         reboot_expires.take_if(|at| *at <= Instant::now());
         services.set_interruption(Subject::Reboot, reboot_expires.is_some());

@@ -91,7 +91,7 @@ impl Follower {
                 Ok(()) = self.wanted.changed() => {
                     tracker.set_wanted(self.wanted.borrow().as_deref().unwrap_or_default());
                 }
-                Ok(()) = self.granted.changed() => tracker.set_site(&self.granted.borrow()),
+                Ok(()) = self.granted.changed() => tracker.set_operator_settings(&self.granted.borrow()),
                 Ok(()) = self.accepted.changed() => self.accept_store(&mut tracker),
                 Ok(()) = sources.verdicts.changed() => {}
                 (digest, content) = sources.downloads.next() => {
@@ -137,7 +137,7 @@ impl Follower {
             self.views.send_replace(view);
         }
         self.trust.set_known(tracker.known);
-        tracker.set_site(&self.granted.borrow_and_update());
+        tracker.set_operator_settings(&self.granted.borrow_and_update());
         self.update_interest(&mut tracker);
         (tracker, file)
     }

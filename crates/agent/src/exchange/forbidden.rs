@@ -51,7 +51,7 @@ impl ForbiddenTopics {
         let mut topics = BTreeSet::new();
         for Op::Put { key, .. } | Op::Delete { key } in rejected {
             if let Some(keys::Key::Record(address)) = keys::parse(key) {
-                topics.insert(address.slot());
+                topics.insert(address.topic());
             }
         }
         // If the host may write nothing at all, no topic is the cause.

@@ -58,7 +58,7 @@ pub(crate) fn start(
     let file = store.leases_expire().then(|| state_dir.join(FILE));
     task::spawn(async move {
         let mut known = read_file(file.as_deref()).await;
-        let first = known.grants();
+        let first = known.settings();
         if first.complete {
             views.send_replace(Arc::new(first));
         }
@@ -104,7 +104,7 @@ pub(crate) fn start(
                 }
                 None => {}
             }
-            let grants = OperatorSettings { proved, lacks_auth_choice, ..known.grants() };
+            let grants = OperatorSettings { proved, lacks_auth_choice, ..known.settings() };
             let differs = grants.complete && **views.borrow() != grants;
             if differs {
                 // An older policy in the file would admit denied exports again after a restart.

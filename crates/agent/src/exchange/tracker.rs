@@ -20,7 +20,7 @@ use quorate_exchange::exports::publish::plan::StoredExports;
 use quorate_exchange::exports::publish::wanted::WantedExport;
 use quorate_exchange::exports::records::keys::{self, Key};
 use quorate_exchange::exports::roster::interest::Interest;
-use quorate_exchange::exports::roster::{Present, Roster, Wanting};
+use quorate_exchange::exports::roster::{BodyFilter, Present, Roster};
 use quorate_exchange::exports::working_set::saved::{Header, SavedExports};
 use quorate_exchange::exports::working_set::{Reader, WorkingSet};
 use quorate_exchange::exports::{Address, ExportTopic, OperatorSettings};
@@ -105,7 +105,7 @@ impl Followed {
 struct Rules {
     interest: Interest,
     topics: BTreeSet<ExportTopic>,
-    wanting: Wanting,
+    wanting: BodyFilter,
 }
 
 /// The state of the watch on one key prefix in the store.
@@ -256,13 +256,13 @@ impl Tracker {
         self.parts.insert(of, part);
     }
 
-    pub fn set_site(&mut self, site: &OperatorSettings) {
+    pub fn set_operator_settings(&mut self, site: &OperatorSettings) {
         self.is_decommissioned = site.is_decommissioned(&self.host);
         self.roster.decommission(&site.decommissioned());
     }
 
     pub fn set_wanted(&mut self, wanted: &[WantedExport]) {
-        self.own_topics = wanted.iter().map(WantedExport::slot).collect();
+        self.own_topics = wanted.iter().map(WantedExport::topic).collect();
         self.follow_own();
     }
 

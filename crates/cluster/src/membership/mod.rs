@@ -85,7 +85,7 @@ pub enum Event {
         quorum: bool,
     },
     /// etcd has exited.
-    ChildEnded {
+    EtcdExited {
         /// Why etcd exited. The event's message is etcd's last log line.
         cause: Cause,
         /// Whether the remaining voters still form a quorum while this host's etcd is down.

@@ -4,7 +4,7 @@ use Command::{
     Accept, Archive, Clear, Correct, Follow, Found, GiveUp, Kill, Offer, Readdress, Say, Seek,
     Spawn, Tell, UseOwn,
 };
-use Event::{ChildEnded, Claim, Done, Failed, Order, Refused, Time, Unlisted};
+use Event::{Claim, Done, EtcdExited, Failed, Order, Refused, Time, Unlisted};
 use Wording::{Heard, NoEtcd, Nothing, Text};
 
 use super::after_exit::TRIES;
@@ -34,7 +34,7 @@ fn mute(quorum: bool) -> Event {
 }
 
 fn ended(cause: Cause) -> Event {
-    ChildEnded { cause, others: true }
+    EtcdExited { cause, others: true }
 }
 
 fn ordered(seq: i64) -> Event {
@@ -62,7 +62,8 @@ fn spare() -> Membership {
 /// A host that started etcd at simulated time 0. Its etcd has not reported a leader yet.
 fn starting(phase: Phase) -> Membership {
     let founds = phase == Phase::Bootstrapping;
-    let (mut one, said) = begun(if founds { Start::FoundAgain } else { Start::Spawn }, phase);
+    let (mut one, said) =
+        begun(if founds { Start::CreateClusterAgain } else { Start::Spawn }, phase);
     let asks = matches!(phase, Phase::Member | Phase::Leaving);
     assert_eq!(said == [Readdress], asks, "{phase:?} {said:?}");
     tell(&mut one, 0, if asks { &[Done, Done] } else { &[Done] });
@@ -74,14 +75,14 @@ fn starting(phase: Phase) -> Membership {
 fn voter() -> Membership {
     let mut one = starting(Phase::Member);
     tell(&mut one, 0, &[LED, Done, LED, Done]);
-    assert_eq!((one.looks(), one.in_hand()), (Some(ProbeTiming::Voting), None));
+    assert_eq!((one.looks(), one.pending_command()), (Some(ProbeTiming::Voting), None));
     one
 }
 
 #[test]
 fn first_host_creates_a_cluster_and_votes() {
-    let (mut one, said) = begun(Start::Found, Phase::None);
-    assert_eq!((said, one.in_hand()), (vec![Found], Some(Found)));
+    let (mut one, said) = begun(Start::CreateCluster, Phase::None);
+    assert_eq!((said, one.pending_command()), (vec![Found], Some(Found)));
     let said = one.step(seconds(0), Done);
     assert_eq!(said, [Say(Role::Starting, Nothing), Spawn(Mode::New)]);
     assert_eq!(tell(&mut one, 1, &[Done, mute(false)]), []);
@@ -103,7 +104,11 @@ fn first_host_creates_a_cluster_and_votes() {
 fn founder_continues_if_etcd_exits_before_the_first_records() {
     let mut one = starting(Phase::Bootstrapping);
     tell(&mut one, 1, &[LED, ended(Cause::Signal)]);
-    assert_eq!(one.in_hand(), None, "the records are not written through an etcd that is gone");
+    assert_eq!(
+        one.pending_command(),
+        None,
+        "the records are not written through an etcd that is gone"
+    );
     let until = one.until().expect("a pause");
     assert_eq!(one.step(until, Time), [Say(Role::Starting, Nothing), Spawn(Mode::New)]);
 }
@@ -113,16 +118,16 @@ fn spare_follows_an_order_once_and_becomes_a_voter() {
     let (mut one, said) = begun(Start::Seek, Phase::None);
     assert_eq!(said, [Seek]);
     assert_eq!(one.step(seconds(1), Done), [Offer { since: seconds(0), not_before: 0 }]);
-    assert!(!one.awaits_order() && !one.awaits_claim());
+    assert!(!one.awaits_nomination() && !one.awaits_claim());
     assert_eq!(one.step(seconds(1), Done), [Say(Role::Volunteer, Nothing)]);
-    assert!(one.awaits_order() && one.awaits_claim());
+    assert!(one.awaits_nomination() && one.awaits_claim());
     assert_eq!(one.step(seconds(1), Order(None)), []);
     assert_eq!(one.step(seconds(1), ordered(7)), [Follow]);
     assert_eq!(one.step(seconds(1), Done), STARTS);
     assert_eq!(tell(&mut one, 1, &[Done, ordered(7)]), [], "the nomination is unchanged");
     assert_eq!(one.step(seconds(2), LEARNER), [Accept { mode: Mode::Existing, votes: false }]);
     assert_eq!(tell(&mut one, 2, &[Done, LEARNER]), [Say(Role::Learner, Nothing)]);
-    assert_eq!((one.looks(), one.awaits_order()), (Some(ProbeTiming::Waiting), false));
+    assert_eq!((one.looks(), one.awaits_nomination()), (Some(ProbeTiming::Waiting), false));
     assert_eq!(one.step(seconds(3), LED), [&VOTES[..], &[Correct]].concat());
     assert_eq!(one.step(seconds(3), LED), VOTES, "one correction at a time");
     assert_eq!(tell(&mut one, 3, &[Failed, LED]), [&VOTES[..], &[Correct]].concat());
@@ -133,7 +138,7 @@ fn spare_follows_an_order_once_and_becomes_a_voter() {
 fn rewritten_offer_keeps_its_age() {
     let mut one = spare();
     assert_eq!(one.step(seconds(9), Claim), [Offer { since: seconds(0), not_before: 0 }]);
-    assert!(!one.awaits_order(), "the offer must be written before a nomination");
+    assert!(!one.awaits_nomination(), "the offer must be written before a nomination");
     assert_eq!(tell(&mut one, 9, &[Done, ordered(3)]), [Follow]);
 }
 
@@ -231,7 +236,7 @@ fn host_that_failed_to_join_waits_and_ignores_the_old_order() {
         assert_eq!(one.step(seconds(at), ordered(seq)), [Follow]);
         tell(&mut one, at, &[Done, Done]);
         tell(&mut one, at + 30, &[Time, ended(Cause::Signal)]);
-        assert_eq!(one.in_hand(), Some(GiveUp("failed")));
+        assert_eq!(one.pending_command(), Some(GiveUp("failed")));
         assert_eq!(tell(&mut one, at + 31, &[Done]), [Archive("failed")]);
         assert_eq!(tell(&mut one, at + 31, &[Done]), [Seek]);
         let said = one.step(seconds(at + 32), Done);
@@ -318,11 +323,11 @@ fn each_etcd_exit_has_its_commands() {
         let mut now = Duration::ZERO;
         for _ in 0..times {
             ended = now;
-            got = one.step(now, ChildEnded { cause: Cause::Logged(class), others });
+            got = one.step(now, EtcdExited { cause: Cause::Logged(class), others });
             now = one.until().unwrap_or(now);
             one.step(now, Time);
             // Report `Readdress` and `Spawn` as done, so that etcd runs again.
-            while matches!(one.in_hand(), Some(Readdress | Spawn(_))) {
+            while matches!(one.pending_command(), Some(Readdress | Spawn(_))) {
                 one.step(now, Done);
             }
         }
@@ -337,7 +342,7 @@ fn each_etcd_exit_has_its_commands() {
     let mut one = voter();
     tell(&mut one, 1, &[ended(Cause::Logged(Class::Disk))]);
     assert_eq!(one.step(seconds(2), Event::Silent), [Say(Role::Blocked, Heard)]);
-    assert_eq!(one.in_hand(), Some(GiveUp("disk-lost")));
+    assert_eq!(one.pending_command(), Some(GiveUp("disk-lost")));
     assert_eq!(one.step(seconds(3), Done), [Archive("disk-lost")]);
     assert_eq!(one.step(seconds(3), Done), [Seek]);
 }
@@ -346,7 +351,7 @@ fn each_etcd_exit_has_its_commands() {
 fn joiner_starts_again_if_it_cannot_give_its_place_back() {
     let mut one = starting(Phase::Joining);
     tell(&mut one, 31, &[Time, ended(Cause::Signal)]);
-    assert_eq!(one.in_hand(), Some(GiveUp("failed")));
+    assert_eq!(one.pending_command(), Some(GiveUp("failed")));
     assert_eq!(one.step(seconds(32), Event::Silent), [Say(Role::Blocked, Heard)]);
     let until = one.until().expect("a pause");
     assert_eq!(one.step(until, Time), STARTS);
@@ -355,15 +360,19 @@ fn joiner_starts_again_if_it_cannot_give_its_place_back() {
     // again, and the host cancels it. This counts as the first failure, so the host waits only 5 s.
     tell(&mut one, 40, &[Done]);
     tell(&mut one, 71, &[Time, ended(Cause::Signal), Done, Done, Done]);
-    assert!(matches!(one.in_hand(), Some(Offer { not_before: 5, .. })), "{:?}", one.in_hand());
+    assert!(
+        matches!(one.pending_command(), Some(Offer { not_before: 5, .. })),
+        "{:?}",
+        one.pending_command()
+    );
 }
 
 #[test]
 fn member_without_its_data_is_given_up() {
     let (mut one, _) = begun(Start::Spawn, Phase::Member);
     tell(&mut one, 1, &[Done]);
-    assert!(matches!(one.in_hand(), Some(Spawn(_))));
-    let gone = ChildEnded { cause: Cause::Logged(Class::Amnesia), others: true };
+    assert!(matches!(one.pending_command(), Some(Spawn(_))));
+    let gone = EtcdExited { cause: Cause::Logged(Class::Amnesia), others: true };
     let said = one.step(seconds(1), gone);
     assert_eq!(said, [Tell(Heard, Follows::GiveUp), GiveUp("disk-lost")]);
 }
@@ -371,8 +380,8 @@ fn member_without_its_data_is_given_up() {
 #[test]
 fn each_start_has_its_first_command() {
     for (start, phase, said) in [
-        (Start::Found, Phase::None, vec![Found]),
-        (Start::FoundAgain, Phase::Bootstrapping, vec![STARTS[0], Spawn(Mode::New)]),
+        (Start::CreateCluster, Phase::None, vec![Found]),
+        (Start::CreateClusterAgain, Phase::Bootstrapping, vec![STARTS[0], Spawn(Mode::New)]),
         (Start::Spawn, Phase::Joining, STARTS.to_vec()),
         (Start::Spawn, Phase::Member, vec![Readdress]),
         (Start::Spawn, Phase::Leaving, vec![Readdress]),
@@ -390,7 +399,7 @@ fn moved_member_waits_only_briefly_for_new_peer_urls() {
     let (mut one, said) = begun(Start::Spawn, Phase::Member);
     assert_eq!((said, one.until()), (vec![Readdress], Some(seconds(2))));
     assert_eq!(one.step(seconds(2), Time), STARTS);
-    assert_eq!(one.in_hand(), Some(STARTS[1]));
+    assert_eq!(one.pending_command(), Some(STARTS[1]));
 }
 
 #[test]
@@ -420,17 +429,17 @@ fn pauses_between_starts_double_until_etcd_is_healthy() {
 fn removed_member_stays_out_with_no_rejoin() {
     let said_of = |mut one: Membership, event| {
         one.step(seconds(1), event);
-        assert_eq!(one.in_hand(), Some(Archive("removed")));
-        (one.step(seconds(1), Done), one.in_hand())
+        assert_eq!(one.pending_command(), Some(Archive("removed")));
+        (one.step(seconds(1), Done), one.pending_command())
     };
-    for (no_rejoin, in_hand) in [(false, Some(Seek)), (true, None)] {
+    for (no_rejoin, pending_command) in [(false, Some(Seek)), (true, None)] {
         let begin = |start| Event::Begin { start, phase: Phase::Member, member: Some(70) };
         let (said, next) = said_of(Membership::new(true, no_rejoin), begin(Start::Archive));
-        assert_eq!(next, in_hand, "{said:?}");
+        assert_eq!(next, pending_command, "{said:?}");
         let mut served = Membership::new(true, no_rejoin);
         tell(&mut served, 0, &[begin(Start::Spawn), Done, Done, LED, Done, LED]);
         let (said, next) = said_of(served, ended(Cause::Logged(Class::Removed)));
-        assert_eq!(next, in_hand, "{said:?}");
+        assert_eq!(next, pending_command, "{said:?}");
         assert_eq!(matches!(said[..], [Say(Role::Removed, Text(_))]), no_rejoin, "{said:?}");
     }
     // If a host was removed while it was joining, it tries to join again, even with `--no-rejoin`.
@@ -445,7 +454,7 @@ fn host_without_etcd_is_a_client() {
     assert_eq!(one.step(seconds(0), begin), [Seek]);
     assert_eq!(one.step(seconds(1), Event::Silent), [Say(Role::Client, Heard)]);
     assert_eq!(one.step(seconds(1), Event::Barred), [Say(Role::Blocked, Heard)]);
-    assert_eq!(one.in_hand(), Some(Seek), "the search continues");
+    assert_eq!(one.pending_command(), Some(Seek), "the search continues");
     assert_eq!(one.step(seconds(2), Done), [Say(Role::Client, NoEtcd)]);
     assert_eq!(one.step(seconds(3), ordered(3)), []);
     let (mut one, _) = begun(Start::Seek, Phase::None);
@@ -455,7 +464,7 @@ fn host_without_etcd_is_a_client() {
 #[test]
 fn failed_write_is_repeated_before_other_commands() {
     let blocked = Say(Role::Blocked, Heard);
-    let found = begun(Start::Found, Phase::None).0;
+    let found = begun(Start::CreateCluster, Phase::None).0;
     let archive = begun(Start::Archive, Phase::Member).0;
     let mut follow = spare();
     follow.step(seconds(0), ordered(7));
@@ -463,7 +472,7 @@ fn failed_write_is_repeated_before_other_commands() {
     clear.step(seconds(0), look(false, true, false));
     clear.step(seconds(0), ended(Cause::Signal));
     for mut one in [found, archive, follow, clear] {
-        let refused = one.in_hand().expect("a command that writes to the disk");
+        let refused = one.pending_command().expect("a command that writes to the disk");
         assert_eq!(one.step(seconds(1), Refused), [blocked], "{refused:?}");
         assert_eq!(one.until(), Some(seconds(11)), "{refused:?}");
         assert_eq!(one.step(seconds(10), Time), [], "{refused:?}");
@@ -515,12 +524,14 @@ impl Walk {
             let others = self.roll(2) == 0;
             let flag = self.roll(3) > 0;
             match self.roll(13) {
-                0..=3 if self.one.in_hand().is_some() => return Done,
-                4 if self.one.in_hand() == Some(Correct) => return Failed,
-                4 if matches!(self.one.in_hand(), Some(Seek | GiveUp(_))) => return Event::Silent,
-                4 if self.one.in_hand().is_some_and(Self::on_disk) => return Refused,
+                0..=3 if self.one.pending_command().is_some() => return Done,
+                4 if self.one.pending_command() == Some(Correct) => return Failed,
+                4 if matches!(self.one.pending_command(), Some(Seek | GiveUp(_))) => {
+                    return Event::Silent;
+                }
+                4 if self.one.pending_command().is_some_and(Self::on_disk) => return Refused,
                 5 if self.one.awaits_claim() => return Claim,
-                6 if self.one.awaits_order() => {
+                6 if self.one.awaits_nomination() => {
                     return if flag { ordered(self.roll(9) as i64) } else { Order(None) };
                 }
                 7 | 8 if self.one.looks().is_some() => {
@@ -537,7 +548,7 @@ impl Walk {
                         6 => Cause::Unknown,
                         _ => Cause::Signal,
                     };
-                    return ChildEnded { cause, others };
+                    return EtcdExited { cause, others };
                 }
                 10 | 11 => return Time,
                 12 => return Unlisted,
@@ -553,11 +564,11 @@ impl Walk {
     /// Sends an event to the state machine. Checks that each returned command is valid in the
     /// current state.
     fn happen(&mut self, now: Duration, event: Event) {
-        let before = self.one.in_hand();
+        let before = self.one.pending_command();
         match (event, before) {
             (Done, Some(Spawn(_))) => (self.child, self.killed) = (true, false),
             (Done, Some(Accept { .. })) => self.accepted = true,
-            (ChildEnded { .. }, _) => self.child = false,
+            (EtcdExited { .. }, _) => self.child = false,
             _ => {}
         }
         let commands = self.one.step(now, event);
@@ -585,8 +596,9 @@ impl Walk {
         // The state machine must never get stuck. Either it has stopped on purpose, or it is
         // waiting for some event.
         let one = &self.one;
-        let waits = one.in_hand().is_some() || one.until().is_some() || one.looks().is_some();
-        assert!(waits || one.awaits_order() || self.killed || self.rests, "stuck: {one:?}");
+        let waits =
+            one.pending_command().is_some() || one.until().is_some() || one.looks().is_some();
+        assert!(waits || one.awaits_nomination() || self.killed || self.rests, "stuck: {one:?}");
     }
 }
 
@@ -595,13 +607,13 @@ fn random_events_never_start_two_etcds_or_block_the_host() {
     for seed in 1..4_000_u64 {
         let phase = ALL_PHASES[seed as usize % 4];
         let start = match (phase, seed % 3) {
-            (Phase::Bootstrapping, 0) => Start::FoundAgain,
-            (Phase::Bootstrapping, _) => Start::Found,
+            (Phase::Bootstrapping, 0) => Start::CreateClusterAgain,
+            (Phase::Bootstrapping, _) => Start::CreateCluster,
             (Phase::Member, 0) => Start::DiskLost,
             (Phase::Member, 1) => Start::Archive,
             _ => Start::Spawn,
         };
-        let phase = if start == Start::Found { Phase::None } else { phase };
+        let phase = if start == Start::CreateCluster { Phase::None } else { phase };
         let accepted = matches!(phase, Phase::Member | Phase::Leaving | Phase::Joining);
         let dice = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15);
         let one = Membership::new(true, false);

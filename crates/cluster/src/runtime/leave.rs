@@ -78,7 +78,7 @@ pub(super) async fn run(
             biased;
             exit = outcome_of(&mut end) => {
                 agent.set_etcd_process(None);
-                Event::ChildEnded { removed: exit.cause() == Cause::Logged(Class::Removed) }
+                Event::EtcdExited { removed: exit.cause() == Cause::Logged(Class::Removed) }
             }
             Ok(()) = wish.changed() => {
                 Event::Wish(wish.borrow_and_update().unwrap_or(StopMode::Now))

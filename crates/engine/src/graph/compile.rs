@@ -48,7 +48,7 @@ pub fn compile_with(
 
 /// Like [`compile`], but also returns those of the messages that report an invalid resource. The
 /// other messages report a resource that is ignored on purpose.
-pub fn compile_counting(
+pub fn compile_reporting_invalid(
     program: &Program,
     collected: &[Collected],
 ) -> Result<(Compiled, Vec<String>), Vec<Diagnostic>> {

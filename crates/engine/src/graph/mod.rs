@@ -28,7 +28,7 @@ mod written_order;
 
 pub use amend::{amend, amend_collected, changed_collected, edited_vertices};
 pub use automatic_edges::add_unless_cyclic;
-pub use compile::{Compiled, compile, compile_counting, compile_with, stated_edges};
+pub use compile::{Compiled, compile, compile_reporting_invalid, compile_with, stated_edges};
 pub use cycle::declared_cycles;
 pub use inputs::PathOf;
 pub use package_order::PackageOrder;

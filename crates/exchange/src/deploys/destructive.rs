@@ -32,7 +32,7 @@ const SHARED_DIGITS: usize = 11;
 pub fn kinds() -> impl Iterator<Item = &'static str> {
     quorate_kinds::builtin::all()
         .iter()
-        .filter(|kind| kind.conduct.harm.stake.is_some())
+        .filter(|kind| kind.conduct.damage.stake.is_some())
         .map(|kind| kind.name())
 }
 

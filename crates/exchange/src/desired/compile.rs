@@ -32,13 +32,13 @@ fn compile_resources(
     overrides: &Overrides,
 ) -> Result<(Compiled, Vec<String>), Vec<Diagnostic>> {
     if collection.edges.is_empty() && overrides.is_empty() {
-        return graph::compile_counting(program, &collection.resources);
+        return graph::compile_reporting_invalid(program, &collection.resources);
     }
 
     let mut program = program.clone();
     program.edges.extend(collection.edges.iter().cloned());
     if overrides.is_empty() {
-        return graph::compile_counting(&program, &collection.resources);
+        return graph::compile_reporting_invalid(&program, &collection.resources);
     }
 
     let mut collected = collection.resources.clone();
@@ -48,7 +48,7 @@ fn compile_resources(
     for resource in &mut collected {
         overrides.apply(&resource.id, &mut resource.meta);
     }
-    graph::compile_counting(&program, &collected)
+    graph::compile_reporting_invalid(&program, &collected)
 }
 
 fn add_implied_edges(graph: &mut Graph, implied: &ImpliedEdges) {

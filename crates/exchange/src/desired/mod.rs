@@ -123,7 +123,7 @@ pub struct Planner {
     // The state of the collector, which a step updates even if the graph then fails to compile.
     is_unread: bool,
     is_waiting: bool,
-    next_look: Option<Duration>,
+    next_step_at: Option<Duration>,
     judged_count: usize,
     exclusions_digest: u64,
 }
@@ -256,7 +256,7 @@ impl Planner {
 
         self.is_unread = !input.known.once;
         self.is_waiting = collection.is_waiting;
-        self.next_look = collection.next_look;
+        self.next_step_at = collection.next_step_at;
         self.judged_count = collection.judged;
         self.exclusions_digest = digest_of_exclusions(&collection.held);
         collection

@@ -112,8 +112,8 @@ impl Planner {
 
     /// The time at which [`Planner::step`] must be called again, even if the input is unchanged.
     /// The time is on the same clock as the parameter `now` of `step`.
-    pub fn next_look(&self) -> Option<Duration> {
-        self.next_look
+    pub fn next_step_at(&self) -> Option<Duration> {
+        self.next_step_at
     }
 
     /// Whether the agent still has to read some exports that its rules could select.

@@ -65,7 +65,7 @@ impl Request {
 
     /// Asks whether the entries of these withdrawn exports are still applied. It names no host yet.
     pub fn for_drain(exports: &BTreeSet<Address>, revision: i64) -> Self {
-        let topics = exports.iter().map(|export| export.slot().to_string()).collect();
+        let topics = exports.iter().map(|export| export.topic().to_string()).collect();
         let withdrawn = exports.iter().map(keys::record).collect();
         Request { withdrawn, ..Request::new(BTreeSet::new(), topics, revision) }
     }

@@ -30,7 +30,7 @@ pub struct Address {
 
 impl Address {
     /// The topic (channel and kind) that hosts watch to receive this export.
-    pub fn slot(&self) -> ExportTopic {
+    pub fn topic(&self) -> ExportTopic {
         ExportTopic::new(&self.channel, &self.kind)
     }
 

@@ -158,7 +158,7 @@ fn restarts_for_ever(
     };
     // With `self: exclude`, the hosts restart each other.
     let is_alike = |own: &Address| {
-        own.slot() == collected.slot()
+        own.topic() == collected.topic()
             && own.name.replace(own.from.as_str(), collected.from.as_str()) == collected.name
     };
     let (own, _) = backends::declared(program, me, &graph);

@@ -456,7 +456,7 @@ fn settled(
     let input = Input { program, version, me: &me, site, exports, known, overrides };
     let mut plan = planner.step(now, input)?;
     for _ in 0..WAITS_MAX {
-        let Some(next) = planner.next_look().filter(|_| planner.is_waiting()) else { break };
+        let Some(next) = planner.next_step_at().filter(|_| planner.is_waiting()) else { break };
         now = next.max(now);
         plan = planner.step(now, input)?;
     }

@@ -117,7 +117,7 @@ impl Review {
         }
         let mut of_settings = BTreeSet::new();
         for text in old_settings {
-            let old = SettingsRecords::of_kept(text.as_bytes()).grants();
+            let old = SettingsRecords::of_kept(text.as_bytes()).settings();
             of_settings.extend(changes_of_settings(&old, store.settings));
         }
         review.changes.extend(of_settings);

@@ -184,7 +184,7 @@ impl ThisServer {
         let identity = identity(&self.folder);
         let urls = state_folder::last_voter_urls(&self.folder);
         let is_set_up = Path::new(unit::SETTINGS).exists();
-        let settings = SettingsRecords::of_kept(self.saved_settings().as_bytes()).grants();
+        let settings = SettingsRecords::of_kept(self.saved_settings().as_bytes()).settings();
 
         let mut client_urls = identity.as_ref().map(|it| it.client.clone()).unwrap_or_default();
         if client_urls.is_empty()

@@ -118,7 +118,7 @@ impl CollectorHistory {
         let mut topics = BTreeSet::new();
         let mut exporters = BTreeSet::new();
         if step.before.is_some() {
-            topics.extend(changed.iter().map(|export| export.address.slot().to_string()));
+            topics.extend(changed.iter().map(|export| export.address.topic().to_string()));
             exporters.extend(changed.iter().map(|export| export.address.from.clone()));
         } else {
             topics = all_topics(&hosts);

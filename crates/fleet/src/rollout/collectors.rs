@@ -43,7 +43,7 @@ pub fn changed<'e>(before: &'e [Arc<Export>], after: &'e [Arc<Export>]) -> Vec<&
 pub fn is_affected(host: &KnownHost, forecast: Option<&Forecast>, exports: &[&Export]) -> bool {
     let rules = forecast.map(|it| (it.interest.slots(), it.interest.wanting()));
     exports.iter().any(|export| {
-        let topic = export.address.slot();
+        let topic = export.address.topic();
         let is_reported = host.topics().map(|all| all.contains(&topic.to_string()));
         match &rules {
             Some((topics, wanting)) if topics.contains(&topic) => {

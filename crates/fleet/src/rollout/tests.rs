@@ -187,7 +187,7 @@ impl Model {
             record.turns = Some(TurnReport { services: vec![service], ..TurnReport::default() });
         }
         if habit.collects() {
-            record.collects = [address(name).slot().to_string()].into();
+            record.collects = [address(name).topic().to_string()].into();
             let has_new_exports = self.habits.keys().any(|host| self.runs(host) == Some(2));
             let fails = habit == Habit::Limps || (habit == Habit::Chokes && has_new_exports);
             let request = self.log.len() as i64;

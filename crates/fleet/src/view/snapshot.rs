@@ -47,7 +47,7 @@ fn offers(mirror: &Mirror) -> Vec<Offer<'_>> {
     let mut offers: Vec<Offer<'_>> = Vec::new();
     for export in mirror.exports().iter() {
         let from = &export.address.from;
-        let topic = export.address.slot().to_string();
+        let topic = export.address.topic().to_string();
         if let Some(last) = offers.last_mut()
             && (last.from, &last.topic, last.to) == (from, &topic, &export.to)
         {

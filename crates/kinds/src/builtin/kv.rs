@@ -45,7 +45,7 @@ const FIELDS: &[FieldDef] = &[
 const CONDUCT: Conduct = Conduct {
     power: Power::Content,
     retries: |_| Some(Pace::Quick),
-    harm: Damage::NONE,
+    damage: Damage::NONE,
     runs_in_container: true,
 };
 
@@ -56,7 +56,7 @@ pub(super) static KIND: Kind = Kind {
     managed_object,
     aspects,
     flapping_cause,
-    consents: needed_allowances,
+    needed_allowances,
     undo: Some(&Stays("a key in the store stays")),
     ..Kind::new("kv", CONDUCT, FIELDS, build)
 };

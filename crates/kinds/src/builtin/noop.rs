@@ -13,8 +13,12 @@ use quorate_base::spec::Fields;
 const FIELDS: &[FieldDef] =
     &[FieldDef::text("comment", "a comment, which quorate ignores").also_called("fullname")];
 
-const CONDUCT: Conduct =
-    Conduct { power: Power::Inert, retries: |_| None, harm: Damage::NONE, runs_in_container: true };
+const CONDUCT: Conduct = Conduct {
+    power: Power::Inert,
+    retries: |_| None,
+    damage: Damage::NONE,
+    runs_in_container: true,
+};
 
 /// The kind `noop`.
 pub(super) static KIND: Kind = Kind::new("noop", CONDUCT, FIELDS, build);

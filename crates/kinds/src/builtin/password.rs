@@ -63,7 +63,7 @@ const SENDS: &[FieldDef] = &[FieldDef::text("password", "the password")];
 const CONDUCT: Conduct = Conduct {
     power: Power::Inert,
     retries: |_| Some(Pace::Quick),
-    harm: Damage::NONE,
+    damage: Damage::NONE,
     runs_in_container: true,
 };
 

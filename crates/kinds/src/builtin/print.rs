@@ -22,8 +22,12 @@ const FIELDS: &[FieldDef] = &[
     FieldDef::flag("refresh_only", "print only when another resource notifies this one"),
 ];
 
-const CONDUCT: Conduct =
-    Conduct { power: Power::Inert, retries: |_| None, harm: Damage::NONE, runs_in_container: true };
+const CONDUCT: Conduct = Conduct {
+    power: Power::Inert,
+    retries: |_| None,
+    damage: Damage::NONE,
+    runs_in_container: true,
+};
 
 /// The kind `print`.
 pub(super) static KIND: Kind =

@@ -56,8 +56,12 @@ const RANGES: [(&str, i64, i64); 8] = [
     ("uint64", 0, i64::MAX),
 ];
 
-const CONDUCT: Conduct =
-    Conduct { power: Power::Inert, retries: |_| None, harm: Damage::NONE, runs_in_container: true };
+const CONDUCT: Conduct = Conduct {
+    power: Power::Inert,
+    retries: |_| None,
+    damage: Damage::NONE,
+    runs_in_container: true,
+};
 
 /// The kind `test`.
 pub(super) static KIND: Kind =

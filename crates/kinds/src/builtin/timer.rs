@@ -24,8 +24,12 @@ const FIELDS: &[FieldDef] = &[FieldDef::seconds(
     "the time between two notifications, such as `1h`; at least one second",
 )];
 
-const CONDUCT: Conduct =
-    Conduct { power: Power::Inert, retries: |_| None, harm: Damage::NONE, runs_in_container: true };
+const CONDUCT: Conduct = Conduct {
+    power: Power::Inert,
+    retries: |_| None,
+    damage: Damage::NONE,
+    runs_in_container: true,
+};
 
 /// The kind `timer`.
 pub(super) static KIND: Kind = Kind::new("timer", CONDUCT, FIELDS, build);

@@ -32,8 +32,12 @@ const FIELDS: &[FieldDef] =
 const SENDS: &[FieldDef] =
     &[FieldDef::text("any", "the value"), FieldDef::text("value", "the same as `any`")];
 
-const CONDUCT: Conduct =
-    Conduct { power: Power::Inert, retries: |_| None, harm: Damage::NONE, runs_in_container: true };
+const CONDUCT: Conduct = Conduct {
+    power: Power::Inert,
+    retries: |_| None,
+    damage: Damage::NONE,
+    runs_in_container: true,
+};
 
 /// The kind `value`.
 pub(super) static KIND: Kind =

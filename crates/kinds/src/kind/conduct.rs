@@ -13,7 +13,7 @@ pub struct Conduct {
     /// code, recovers by itself, or cannot fail.
     pub retries: fn(&Fields) -> Option<Pace>,
     /// The destructive effects of removing or undoing a resource.
-    pub harm: Damage,
+    pub damage: Damage,
     /// False if a run would fail in a container, or change the machine around it. `quorate test`
     /// and `quorate dev` then only check such a resource.
     pub runs_in_container: bool,
@@ -24,7 +24,7 @@ impl Conduct {
     pub const IDLE: Conduct = Conduct {
         power: Power::Inert,
         retries: |_| None,
-        harm: Damage::NONE,
+        damage: Damage::NONE,
         runs_in_container: true,
     };
 }

@@ -45,7 +45,7 @@ impl Damage {
 
     /// The declaration of the kind with this name.
     pub fn of(kind: &str) -> &'static Damage {
-        super::find(kind).map_or(&Damage::NONE, |kind| &kind.conduct.harm)
+        super::find(kind).map_or(&Damage::NONE, |kind| &kind.conduct.damage)
     }
 
     /// Whether the object runs or exists with these fields. `None` if they leave that open.

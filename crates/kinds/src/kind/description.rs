@@ -44,7 +44,7 @@ pub struct Kind {
     pub warnings: fn(&ResourceId, &Fields) -> Vec<FieldError>,
     /// The allowances that a collect rule needs besides `power`. The first argument holds the
     /// fields that the exporting host chose, and the second holds all fields.
-    pub consents: fn(&Fields, &Fields) -> NeededAllowances,
+    pub needed_allowances: fn(&Fields, &Fields) -> NeededAllowances,
     /// Whether a change can remove the cause of other failures, as a package does that brings the
     /// owner of a file. Failed resources then run again, if their kind `checks_first`.
     pub unblocks: bool,
@@ -87,7 +87,7 @@ impl Kind {
             aspects: |_, _| Vec::new(),
             flapping_cause: |_| None,
             warnings: |_, _| Vec::new(),
-            consents: |_, _| Vec::new(),
+            needed_allowances: |_, _| Vec::new(),
             unblocks: false,
             checks_first: true,
             is_untried_source: |_, _, _| false,

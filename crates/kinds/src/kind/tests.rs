@@ -59,7 +59,7 @@ fn collected_tree_or_pattern_needs_consent() {
         ("line", Fields::from([("marker", text("# {mark}"))]), Allowance::Remove),
     ] {
         let kind = exportable().find(|it| it.name == kind).unwrap();
-        let needs = (kind.consents)(&fields, &fields);
+        let needs = (kind.needed_allowances)(&fields, &fields);
         assert_eq!(Vec::from_iter(needs.into_iter().map(|(allowance, _)| allowance)), [needed]);
     }
 }
@@ -95,7 +95,7 @@ mod declared_fields {
             (paths.of)(id, fields);
         }
         kind.flapping_cause(fields);
-        (kind.consents)(fields, fields);
+        (kind.needed_allowances)(fields, fields);
         for name in kind.inputs(fields).iter().chain(kind.places).chain(kind.sealable) {
             fields.get(name);
         }

@@ -97,10 +97,10 @@ impl HostServices {
             WaitReason::new(WaitCause::LockHeld, "this host", why, since, end)
         };
 
-        if self.gate.has_asked(&Subject::Maintenance) {
+        if self.gate.has_interruption(&Subject::Maintenance) {
             return Some(reason(" for maintenance", "that begins"));
         }
-        if self.gate.has_asked(&Subject::Reboot) {
+        if self.gate.has_interruption(&Subject::Reboot) {
             return Some(reason(" for a job", "its services are healthy afterwards"));
         }
         let is_undeclared = |lock: &String| self.turns.service_of_undeclared(lock).is_some();

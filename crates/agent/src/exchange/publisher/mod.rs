@@ -103,7 +103,7 @@ impl Publisher {
         sealer: &mut Sealer,
         cancel: &CancellationToken,
     ) {
-        while let Some(result) = cancel.run_until_cancelled(self.look(state, sealer)).await {
+        while let Some(result) = cancel.run_until_cancelled(self.step(state, sealer)).await {
             let next_step = match result {
                 Ok(next_step) => next_step,
                 Err(error) => Some(self.report_error(state, &error)),
@@ -133,7 +133,7 @@ impl Publisher {
     }
 
     /// Makes one step with the newest values of the channels.
-    pub async fn look(
+    pub async fn step(
         &mut self,
         state: &mut PublisherState,
         sealer: &mut Sealer,
@@ -190,8 +190,9 @@ impl Publisher {
         wanted: Option<&[WantedExport]>,
     ) {
         let is_needed = |topic: &ExportTopic| {
-            stored.own.records.keys().any(|address| address.slot() == *topic)
-                || wanted.is_none_or(|exports| exports.iter().any(|export| export.slot() == *topic))
+            stored.own.records.keys().any(|address| address.topic() == *topic)
+                || wanted
+                    .is_none_or(|exports| exports.iter().any(|export| export.topic() == *topic))
         };
         let has_changed = state.forbidden.check(&*self.store, &self.host, is_needed).await;
         if has_changed {
@@ -223,7 +224,7 @@ impl Publisher {
         }
 
         // The follower loads the stored exports one topic at a time. A comparison needs them all.
-        let is_loaded = |export: &WantedExport| stored.slots.contains_key(&export.slot());
+        let is_loaded = |export: &WantedExport| stored.slots.contains_key(&export.topic());
         if wanted.exports.is_some_and(|exports| !exports.iter().all(is_loaded)) {
             return Ok(next_refresh);
         }

@@ -141,7 +141,7 @@ impl PublisherState {
             };
             match keys::parse(key) {
                 Some(keys::Key::Record(address)) => {
-                    let topic = address.slot();
+                    let topic = address.topic();
                     let deleted = (!is_put).then_some(address);
                     self.topics_written.insert(topic, RecordWrite { revision, deleted });
                 }

@@ -26,7 +26,7 @@ fn damaged() -> OwnRecords {
         doubted: false,
     };
     let own = StoredExports { records: [(address(), record)].into(), ..Default::default() };
-    OwnRecords { own, slots: [(address().slot(), 1)].into(), ..OwnRecords::default() }
+    OwnRecords { own, slots: [(address().topic(), 1)].into(), ..OwnRecords::default() }
 }
 
 fn after(op: Op) -> PublisherState {

@@ -399,7 +399,7 @@ async fn rejected_write_is_retried_with_pauses_and_one_message() {
 async fn forbidden_export_waits_alone_for_its_right() {
     let site = Site::new();
     let line = of_kind("line", "x");
-    *site.store.refused.lock().unwrap() = Some(keys::slot_prefix(&line.slot()));
+    *site.store.refused.lock().unwrap() = Some(keys::slot_prefix(&line.topic()));
     let one = site.start("h1", &[published("a", "1"), published("b", "1"), line.clone()]);
     let two = site.start("h2", &[]);
     shows(&two, &["h1 a 1", "h1 b 1"]).await;

@@ -115,7 +115,7 @@ impl Membership {
         now: Duration,
     ) -> Vec<Command> {
         let then = match self.stage {
-            // `Event::ChildEnded` can also arrive in the stage `Spawning`. It then means that etcd
+            // `Event::EtcdExited` can also arrive in the stage `Spawning`. It then means that etcd
             // could not start because the member's data is missing.
             Stage::Spawning
             | Stage::Starting { .. }

@@ -125,7 +125,7 @@ impl Membership {
             },
             Event::Order(nomination) => self.on_nomination(nomination),
             Event::Look { health, quorum } => self.on_probe(health, quorum, now),
-            Event::ChildEnded { cause, others } => self.on_etcd_exit(cause, others, now),
+            Event::EtcdExited { cause, others } => self.on_etcd_exit(cause, others, now),
             Event::Unlisted => self.on_unlisted(),
             Event::Time if self.until().is_some_and(|until| now >= until) => self.on_deadline(now),
             Event::Time => Vec::new(),
@@ -173,7 +173,7 @@ impl Membership {
 
     /// Whether the runtime must report this host's current nomination, and every later change of
     /// it, as [`Event::Order`].
-    pub fn awaits_order(&self) -> bool {
+    pub fn awaits_nomination(&self) -> bool {
         match self.stage {
             Stage::Offered { .. } => true,
             // The controller may still cancel the join.
@@ -189,7 +189,7 @@ impl Membership {
     }
 
     /// The command whose result the state machine waits for.
-    pub fn in_hand(&self) -> Option<Command> {
+    pub fn pending_command(&self) -> Option<Command> {
         self.pending
     }
 
@@ -203,8 +203,8 @@ impl Membership {
         self.phase = phase;
         self.member = member;
         match first_step {
-            Start::Found => self.enter(Stage::Founding, Command::Found),
-            Start::FoundAgain | Start::Spawn => self.start_etcd(now),
+            Start::CreateCluster => self.enter(Stage::Founding, Command::Found),
+            Start::CreateClusterAgain | Start::Spawn => self.start_etcd(now),
             Start::Archive => self.archive_data(REMOVED),
             Start::DiskLost | Start::FinishLeaving => self.give_up_member(DISK_LOST),
             // Only `Start::Seek` remains, because a rejected start makes the agent exit earlier.

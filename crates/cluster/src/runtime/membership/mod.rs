@@ -229,7 +229,7 @@ impl<'a> MembershipRunner<'a> {
         let agent = self.agent;
 
         if let Some((command, _)) = self.running
-            && self.machine.in_hand() != Some(command)
+            && self.machine.pending_command() != Some(command)
         {
             self.running = None;
         }
@@ -249,7 +249,7 @@ impl<'a> MembershipRunner<'a> {
             self.next_probe = Some(etcd::look(agent, timing));
         }
 
-        if !self.machine.awaits_order() {
+        if !self.machine.awaits_nomination() {
             self.nomination_change = None;
             self.nomination_revision = None;
         } else if self.nomination_change.is_none() {
@@ -272,7 +272,7 @@ impl<'a> MembershipRunner<'a> {
         self.agent.signals.serving.send_replace(None);
         self.agent.set_etcd_process(None);
         let others = self.agent.others_have_quorum();
-        Input::with_message(Event::ChildEnded { cause: exit.cause(), others }, exit.sentence())
+        Input::with_message(Event::EtcdExited { cause: exit.cause(), others }, exit.sentence())
     }
 
     fn handle_nomination(&mut self, record: Option<NominateRecord>, revision: i64) -> Input {
@@ -305,7 +305,7 @@ async fn report_lost_data(agent: &Context, progress: Progress) -> Input {
     // An operator may have restored the data during the wait.
     let is_still_lost = etcd::is_forgetful(agent);
     let cause = if is_still_lost { Cause::Logged(Class::Amnesia) } else { Cause::Unknown };
-    Input::with_message(Event::ChildEnded { cause, others: true }, message)
+    Input::with_message(Event::EtcdExited { cause, others: true }, message)
 }
 
 /// An event for the state machine, with the details that only the runner needs.

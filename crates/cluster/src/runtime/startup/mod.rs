@@ -137,7 +137,7 @@ async fn choose_first_step(
         first_step = Start::RefuseForeign;
     }
 
-    if matches!(first_step, Start::Spawn | Start::FoundAgain)
+    if matches!(first_step, Start::Spawn | Start::CreateClusterAgain)
         && let Some(why) = find_upgrade_obstacle(host, contact.led)
     {
         tracing::warn!("{why}. For now, this host acts as a client and does not run etcd");
@@ -183,7 +183,7 @@ fn ensure_certificate_source(
     identity: &StateIdentity,
     credentials: &Credentials,
 ) -> Result<(), TlsError> {
-    if matches!(first_step, Start::Found | Start::FoundAgain) {
+    if matches!(first_step, Start::CreateCluster | Start::CreateClusterAgain) {
         credentials.found()
     } else if identity.is_member_without_tls() {
         credentials.needs_token().map_err(|_| TlsError::PlainCluster)

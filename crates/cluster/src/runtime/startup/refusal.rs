@@ -20,7 +20,7 @@ pub(super) fn check_seeds(
     mistaken_seed: Option<&Url>,
 ) -> Result<(), StartError> {
     let has_nobody_to_join =
-        matches!(first_step, Start::Found | Start::RefuseNoEtcd | Start::RefuseNoSeeds);
+        matches!(first_step, Start::CreateCluster | Start::RefuseNoEtcd | Start::RefuseNoSeeds);
     if has_nobody_to_join && let Some(seed) = mistaken_seed {
         return Err(StartError::SeedIsHere {
             seed: seed.text.clone(),
@@ -29,7 +29,7 @@ pub(super) fn check_seeds(
         });
     }
 
-    if first_step == Start::Found {
+    if first_step == Start::CreateCluster {
         let TlsFlags { token, token_file, .. } = &config.flags.tls;
         if token.is_some() || token_file.is_some() {
             return Err(StartError::TokenWithoutSeeds);

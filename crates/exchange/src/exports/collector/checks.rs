@@ -216,7 +216,7 @@ pub(super) fn consent_to_fields(
         let text = "`content` has more than one line; a collected block needs `marker`";
         return Err((ReasonCode::Xc07, text.to_owned()));
     }
-    for (consent, what) in (kind.consents)(given, whole) {
+    for (consent, what) in (kind.needed_allowances)(given, whole) {
         if !rule.allow.contains(&consent) {
             return Err((ReasonCode::Xc06, needs_consent(&what, consent)));
         }

@@ -189,7 +189,7 @@ impl RuleSelector {
             self.own_exports.get_or_init(|| wanted::wanted(program, &self.me, &self.site.policy));
         // An export with a problem may lack its real name.
         let may_be_it = |export: &WantedExport| {
-            export.slot() == address.slot()
+            export.topic() == address.topic()
                 && (export.name == address.name || export.problem.is_some())
         };
         !wanted.iter().any(may_be_it)

@@ -206,7 +206,7 @@ impl Holds {
     }
 
     /// The earliest time at which the `hold` or `wait` period of any rule ends.
-    pub(super) fn next_look(&self, now: Duration) -> Option<Duration> {
+    pub(super) fn next_step_at(&self, now: Duration) -> Option<Duration> {
         let until = self.rules.values().filter_map(|hold| hold.guard.held_until());
         until.filter(|until| *until > now).chain(self.end_of_waits(now)).min()
     }

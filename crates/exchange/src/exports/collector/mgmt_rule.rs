@@ -120,7 +120,7 @@ fn make(rule: &MergedRule, one: &OfferedExport<'_>) -> Result<Candidate, (Reason
     let fields = one.fields()?;
     check_fields(kind, fields)?;
     no_command(fields)?;
-    if let Some((word, what)) = (kind.consents)(fields, fields).into_iter().next() {
+    if let Some((word, what)) = (kind.needed_allowances)(fields, fields).into_iter().next() {
         return Err(cannot_allow(&what, word));
     }
     let (id, mut fields) = (address.id(), fields.clone());

@@ -157,7 +157,7 @@ impl Collector {
         // The state of the rules is read last, because the steps above change it.
         Collection {
             judged: judged_count,
-            next_look: self.holds.next_look(now),
+            next_step_at: self.holds.next_step_at(now),
             is_waiting: self.delays.iter().any(RuleDelay::is_work),
             guards: self.holds.to_save(),
             pending_removals: removal::pending(

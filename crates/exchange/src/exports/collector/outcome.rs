@@ -223,7 +223,7 @@ pub struct Collection {
     pub is_waiting: bool,
     /// The time at which the caller must run the next step, even if the input stays the same. This
     /// time uses the same clock as the `now` argument of [`super::Collector::step`].
-    pub next_look: Option<Duration>,
+    pub next_step_at: Option<Duration>,
     /// A list that says how to remove the collected resources. The agent saves the list on disk,
     /// because an export may be withdrawn while the agent is stopped. After a restart, the agent
     /// uses the list to remove the resource that came from that export.

@@ -38,7 +38,7 @@ impl Collectors {
         me: &HostName,
         request: Option<i64>,
     ) -> Self {
-        let topics = BTreeSet::from_iter(exports.iter().map(|export| export.slot().to_string()));
+        let topics = BTreeSet::from_iter(exports.iter().map(|export| export.topic().to_string()));
         let names = BTreeSet::from_iter(exports.iter().map(Address::name_in_topic));
         let mut all = BTreeMap::new();
         for (name, host) in hosts {

@@ -55,7 +55,7 @@ fn addresses(paths: &[String]) -> impl Iterator<Item = Address> {
 fn has_selected(collector: &KnownHost, list: &CollectedList, export: &Address) -> bool {
     if list.is_long {
         // The drain shows whether the list really has the export.
-        let has_topic = addresses(&list.entries).any(|entry| entry.slot() == export.slot());
+        let has_topic = addresses(&list.entries).any(|entry| entry.topic() == export.topic());
         return has_topic && may_apply(collector, &export.from, &[export.name_in_topic()].into());
     }
     let path = export.path();

@@ -142,7 +142,7 @@ impl SettingsRecords {
     }
 
     /// Decodes the records into the export policy and the settings of each host.
-    pub fn grants(&self) -> OperatorSettings {
+    pub fn settings(&self) -> OperatorSettings {
         let policy = self.entries.get(&policy::key());
         let host = |(key, entry): (&String, &Entry)| {
             let record = HostSettings::in_effect(&entry.value)?;
@@ -181,7 +181,7 @@ mod tests {
         let mut records = SettingsRecords::default();
         records.apply(vec![Change::Put(entry(format!("{PREFIX}h/w1"), stored))]);
         let by_deploys = BTreeSet::from(["w1/default/kv".to_owned()]);
-        let withdrawn = |deploy| Vec::from_iter(records.grants().withdrawn(&by_deploys, deploy));
+        let withdrawn = |deploy| Vec::from_iter(records.settings().withdrawn(&by_deploys, deploy));
         assert_eq!(withdrawn(3), ["w1/default/file/a", "w1/default/file/a -> pool"]);
         assert_eq!(withdrawn(4), ["w1/default/kv"]);
     }
@@ -193,9 +193,9 @@ mod tests {
         let web1 = entry(format!("{PREFIX}h/web1"), br#"{"v":1,"labels":{"role":"web"}}"#);
         let odd = entry(format!("{PREFIX}h/odd"), b"?");
         known.replace(&host_settings::prefix(), at(vec![web1, odd]));
-        assert!(!known.grants().complete);
+        assert!(!known.settings().complete);
         known.replace(&policy::key(), at(Vec::new()));
-        let grants = known.grants();
+        let grants = known.settings();
         let host = HostName::parse("web1").unwrap();
         assert!(grants.complete && grants.policy == Policy::Absent);
         assert_eq!(grants.labels(&host)["role"], "web");
@@ -204,13 +204,13 @@ mod tests {
             Change::Put(entry(policy::key(), b"?")),
             Change::Delete { key: host_settings::key(&host) },
         ]);
-        let grants = known.grants();
+        let grants = known.settings();
         assert!(matches!(grants.policy, Policy::Unreadable(_)) && grants.hosts.is_empty());
         let kept = known.keep().unwrap();
-        assert_eq!(SettingsRecords::of_kept(&kept).grants(), grants, "a start without the store");
+        assert_eq!(SettingsRecords::of_kept(&kept).settings(), grants, "a start without the store");
         assert!(
             SettingsRecords::default().keep().is_none()
-                && !SettingsRecords::of_kept(b"?").grants().complete
+                && !SettingsRecords::of_kept(b"?").settings().complete
         );
     }
 }

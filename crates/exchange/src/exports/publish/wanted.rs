@@ -114,7 +114,7 @@ impl WantedExport {
     }
 
     /// The topic (channel and kind) of the export.
-    pub fn slot(&self) -> ExportTopic {
+    pub fn topic(&self) -> ExportTopic {
         ExportTopic::new(&self.channel, &self.kind)
     }
 

@@ -95,7 +95,7 @@ fn closing(
     for (address, left) in left(parts, host, gone) {
         count += 1;
         let decoded = record::decode(&address.kind, &left.value);
-        let sum = sums.entry(address.slot().to_string()).or_default();
+        let sum = sums.entry(address.topic().to_string()).or_default();
         // An unreadable record has no digest, so it cannot be added to its topic's checksum. That
         // does no harm: collecting hosts do not verify the checksum of a topic that contains an
         // unreadable record.

@@ -12,12 +12,12 @@ use crate::exports::{Content, Export};
 /// A function that decides whether this host must fetch the fields of an export. It returns true if
 /// a collect rule might select the export.
 #[derive(Clone)]
-pub struct Wanting(Arc<dyn Fn(&Export) -> bool + Send + Sync>);
+pub struct BodyFilter(Arc<dyn Fn(&Export) -> bool + Send + Sync>);
 
-impl Wanting {
-    /// Creates a `Wanting` that calls `wants` to decide about each export.
+impl BodyFilter {
+    /// Creates a `BodyFilter` that calls `wants` to decide about each export.
     pub fn new(wants: impl Fn(&Export) -> bool + Send + Sync + 'static) -> Self {
-        Wanting(Arc::new(wants))
+        BodyFilter(Arc::new(wants))
     }
 
     /// Whether a collect rule might select the export.
@@ -26,9 +26,9 @@ impl Wanting {
     }
 }
 
-impl fmt::Debug for Wanting {
+impl fmt::Debug for BodyFilter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Wanting")
+        f.write_str("BodyFilter")
     }
 }
 
@@ -36,7 +36,7 @@ impl fmt::Debug for Wanting {
 /// export's record. This host fetches each body separately.
 #[derive(Debug, Default)]
 pub(super) struct Bodies {
-    pub(super) wanting: Option<Wanting>,
+    pub(super) wanting: Option<BodyFilter>,
     fetched: BTreeMap<String, Content>,
 }
 

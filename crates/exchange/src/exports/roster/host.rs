@@ -108,7 +108,7 @@ impl Host {
         } else {
             self.with_body.remove(&address);
         }
-        let slot = address.slot().to_string();
+        let slot = address.topic().to_string();
         if let Some(known) = &known {
             *self.generations.entry(known.generation).or_default() += 1;
             self.waiting += usize::from(known.waits);
@@ -152,8 +152,8 @@ impl Host {
     /// Forgets the exports in topics that the local agent no longer watches. The parameter `slots`
     /// lists the topics (pairs of channel and kind) that are still watched.
     pub(super) fn drop_settled(&mut self, slots: &BTreeSet<ExportTopic>) {
-        self.settled.retain(|address, _| slots.contains(&address.slot()));
-        self.dirty.retain(|address| slots.contains(&address.slot()));
+        self.settled.retain(|address, _| slots.contains(&address.topic()));
+        self.dirty.retain(|address| slots.contains(&address.topic()));
     }
 
     /// Switches to the latest version of the host's exports, if that version has arrived

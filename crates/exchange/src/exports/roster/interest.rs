@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Wanting;
+use super::BodyFilter;
 use crate::exports::{DEFAULT_CHANNEL, Export, ExportTopic};
 use quorate_base::spec::Fields;
 use quorate_base::spec::rule::Own;
@@ -71,7 +71,7 @@ impl Interest {
     /// Returns a function that decides whether an export's fields are worth fetching. A collect
     /// rule cannot be evaluated completely without the fields. So the function returns true if any
     /// rule might select the export.
-    pub fn wanting(&self) -> Wanting {
+    pub fn wanting(&self) -> BodyFilter {
         let full = |rule: &CollectRule| match rule {
             CollectRule::Mgmt { .. } => None,
             CollectRule::Full(rule) => Some((
@@ -86,7 +86,7 @@ impl Interest {
         });
         let legacy: BTreeSet<String> = legacy.collect();
         let me = self.me.clone();
-        Wanting::new(move |export| {
+        BodyFilter::new(move |export| {
             let address = &export.address;
             is_among(&export.to, &me.host, &me.labels)
                 && ((address.channel == DEFAULT_CHANNEL && legacy.contains(&address.kind))

@@ -34,7 +34,7 @@ mod host;
 pub mod interest;
 mod snapshots;
 
-pub use self::bodies::Wanting;
+pub use self::bodies::BodyFilter;
 pub use self::snapshots::{export_prefixes, outline_of, outline_prefixes, roster_of};
 
 /// The records of all exporting hosts, and the live exports that follow from them.
@@ -130,7 +130,7 @@ impl Roster {
     /// Tracks only these topics from now on. The roster drops the records of all other topics, and
     /// no longer waits for such records to arrive.
     pub fn follow(&mut self, topics: BTreeSet<ExportTopic>) -> bool {
-        let is_followed = |address: &Address| topics.contains(&address.slot());
+        let is_followed = |address: &Address| topics.contains(&address.topic());
         for (name, host) in &mut self.hosts {
             let dropped: Vec<Address> =
                 host.records.keys().filter(|address| !is_followed(address)).cloned().collect();
@@ -301,7 +301,7 @@ impl Roster {
 // The bodies of large exports.
 impl Roster {
     /// Sets the filter that decides for which exports this host fetches the bodies.
-    pub fn want(&mut self, wanting: Wanting) -> bool {
+    pub fn want(&mut self, wanting: BodyFilter) -> bool {
         self.bodies.wanting = Some(wanting);
         self.reread_bodies(|_| true)
     }

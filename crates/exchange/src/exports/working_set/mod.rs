@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use self::grace::Grace;
 use super::collector::{AwaitedExport, EarlierVersion};
 use super::records::keys::{self, Key};
-use super::roster::{Lookup, PublishedExport, Roster, Wanting};
+use super::roster::{BodyFilter, Lookup, PublishedExport, Roster};
 use super::{Address, Content, Export, ExportTopic, Exports, ReasonCode, sealing};
 use quorate_base::ident::HostName;
 use quorate_base::store::Snapshot;
@@ -58,7 +58,7 @@ pub struct Reader<'a> {
     /// This host, with its labels and its key.
     pub me: &'a ThisHost,
     /// Says which exports a rule may select.
-    pub wanting: &'a Wanting,
+    pub wanting: &'a BodyFilter,
     /// The topics that the rules need.
     pub followed: &'a BTreeSet<ExportTopic>,
     /// The followed topics whose records the roster has received.
@@ -129,7 +129,7 @@ impl WorkingSet {
         let mut to_check = std::mem::take(&mut self.undecided);
         to_check.append(&mut roster.take_changes());
         for address in to_check {
-            let topic = address.slot();
+            let topic = address.topic();
             if !reader.followed.contains(&topic) {
                 continue;
             }
@@ -162,7 +162,7 @@ impl WorkingSet {
 
         let known = self.exports.keys().chain(self.grace.addresses());
         let dropped: Vec<Address> =
-            known.filter(|address| !followed.contains(&address.slot())).cloned().collect();
+            known.filter(|address| !followed.contains(&address.topic())).cloned().collect();
         for address in dropped {
             self.remove(&address);
         }
@@ -178,7 +178,7 @@ impl WorkingSet {
     /// Brings one export up to date with the version in the store.
     fn update_export(&mut self, published: &PublishedExport<'_>, reader: Reader<'_>) {
         let address = &published.export.address;
-        let is_first_read = !self.topics.contains(&address.slot());
+        let is_first_read = !self.topics.contains(&address.topic());
 
         if published.is_live {
             self.grace.end(address);

@@ -21,7 +21,7 @@ pub(super) fn forbidden(preview: &Preview<'_>, known: &Known) -> Vec<(String, St
     // A member has etcd's data, and acts as `root`.
     for address in preview.exported().filter(|address| !known.members.contains(&address.from)) {
         let host = &address.from;
-        if let Err(why) = rights.check(host, &known.site.labels(host), &address.slot()) {
+        if let Err(why) = rights.check(host, &known.site.labels(host), &address.topic()) {
             let text = format!("XE03 {} is not published: {why}", address.id());
             problems.push((host.to_string(), text));
         }

@@ -53,7 +53,8 @@ impl Preview<'_> {
             let (old, new) = (self.declared(host, before), self.declared(host, after));
             let own = leaving.get(host).into_iter().flatten();
             for &address in own.filter(|address| !new.contains_key(address)) {
-                let handover = handovers.entry((address.slot(), address.name.clone())).or_default();
+                let handover =
+                    handovers.entry((address.topic(), address.name.clone())).or_default();
                 if offline.contains(host) {
                     handover.lost.push((address.clone(), old.get(address).copied()));
                 } else if old.contains_key(address) {
@@ -61,7 +62,8 @@ impl Preview<'_> {
                 }
             }
             for address in new.into_keys().filter(|_| !offline.contains(host)) {
-                let handover = handovers.entry((address.slot(), address.name.clone())).or_default();
+                let handover =
+                    handovers.entry((address.topic(), address.name.clone())).or_default();
                 handover.has_successor = true;
                 if !old.contains_key(&address) {
                     handover.gained.push(address);

@@ -217,7 +217,7 @@ impl SimulatedHost {
             if self.graph.is_err() || (gone.is_empty() && !self.planner.is_waiting()) {
                 return;
             }
-            self.now = self.planner.next_look().unwrap_or_default().max(self.now);
+            self.now = self.planner.next_step_at().unwrap_or_default().max(self.now);
         }
         panic!("the graph of the host keeps changing");
     }
@@ -235,7 +235,7 @@ async fn site(store: &MemoryStore, dice: &mut Dice) -> Arc<OperatorSettings> {
     }
     let mut records = SettingsRecords::default();
     records.replace(&host_settings::prefix(), store.range(&host_settings::prefix()).await.unwrap());
-    Arc::new(OperatorSettings { complete: true, ..records.grants() })
+    Arc::new(OperatorSettings { complete: true, ..records.settings() })
 }
 
 /// The graph that the preview expects each host to run after the deploy.

@@ -26,7 +26,7 @@ const FOREIGN_FIELDS: &[(&str, &str)] =
 const CONDUCT: Conduct = Conduct {
     power: Power::Powerful,
     retries: |_| Some(Pace::Quick),
-    harm: Damage::NONE,
+    damage: Damage::NONE,
     runs_in_container: true,
 };
 
@@ -34,7 +34,7 @@ const CONDUCT: Conduct = Conduct {
 pub(crate) static KIND: Kind = Kind {
     inverse: super::inverse,
     subject: super::subject,
-    consents: super::needed_allowances,
+    needed_allowances: super::needed_allowances,
     unblocks: true,
     undo: Some(&Stays("a group keeps its ID")),
     foreign_fields: FOREIGN_FIELDS,

@@ -57,7 +57,7 @@ const FOREIGN_FIELDS: &[(&str, &str)] = &[
 const CONDUCT: Conduct = Conduct {
     power: Power::Powerful,
     retries: |_| Some(Pace::Quick),
-    harm: Damage {
+    damage: Damage {
         stake: Some(Stake::Account),
         removal: Some("deletes the account {name}"),
         undo: Some("locks the account {name}, unless it was there before"),
@@ -71,7 +71,7 @@ pub(crate) static KIND: Kind = Kind {
     sealable: &["password"],
     inverse: super::inverse,
     subject: super::subject,
-    consents: super::needed_allowances,
+    needed_allowances: super::needed_allowances,
     unblocks: true,
     undo: Some(&super::undo::Users),
     other_names: "account",

@@ -118,7 +118,7 @@ const FOREIGN_FIELDS: &[(&str, &str)] =
 const CONDUCT: Conduct = Conduct {
     power: Power::Powerful,
     retries: |_| Some(Pace::Slow),
-    harm: Damage { undo: Some("deletes the files that it has unpacked"), ..Damage::NONE },
+    damage: Damage { undo: Some("deletes the files that it has unpacked"), ..Damage::NONE },
     runs_in_container: true,
 };
 

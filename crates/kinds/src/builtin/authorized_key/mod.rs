@@ -55,7 +55,7 @@ const FIELDS: &[FieldDef] = &[
 const CONDUCT: Conduct = Conduct {
     power: Power::Powerful,
     retries: |_| Some(Pace::Quick),
-    harm: Damage { stake: Some(Stake::Key), ..Damage::NONE },
+    damage: Damage { stake: Some(Stake::Key), ..Damage::NONE },
     runs_in_container: true,
 };
 

@@ -82,7 +82,7 @@ pub(crate) static KIND: Kind = Kind {
     aspects: |_, fields| aspects::of_fields(fields),
     warnings: warnings::all,
     flapping_cause,
-    consents: allowances::needed,
+    needed_allowances: allowances::needed,
     undo: Some(&undo::Files),
     other_names: "copy",
     foreign_fields: FOREIGN_FIELDS,
@@ -92,7 +92,7 @@ pub(crate) static KIND: Kind = Kind {
 const CONDUCT: Conduct = Conduct {
     power: Power::Content,
     retries: |fields| Some(if fields.contains_key("url") { Pace::Slow } else { Pace::Quick }),
-    harm: Damage { removal: Some("deletes it"), ..Damage::NONE },
+    damage: Damage { removal: Some("deletes it"), ..Damage::NONE },
     runs_in_container: true,
 };
 

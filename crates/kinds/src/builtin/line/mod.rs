@@ -63,7 +63,7 @@ const CONDUCT: Conduct = Conduct {
     // A `line` resource from another host is dangerous: it can edit any file, even `/etc/passwd`.
     power: Power::Powerful,
     retries: |_| Some(Pace::Quick),
-    harm: Damage::NONE,
+    damage: Damage::NONE,
     runs_in_container: true,
 };
 
@@ -73,7 +73,7 @@ pub(crate) static KIND: Kind = Kind {
     paths: Some(KindPaths::FILE),
     sealable: &["content"],
     inverse,
-    consents: needed_allowances,
+    needed_allowances,
     subject,
     managed_object,
     aspects,

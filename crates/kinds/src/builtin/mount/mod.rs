@@ -54,7 +54,7 @@ const FOREIGN_FIELDS: &[(&str, &str)] = &[("path", "put the mount point in `name
 const CONDUCT: Conduct = Conduct {
     power: Power::Powerful,
     retries: |_| Some(Pace::Quick),
-    harm: Damage {
+    damage: Damage {
         stake: Some(Stake::Service),
         removal: Some("unmounts {name}"),
         undo: Some("unmounts {name}, unless it was there before"),

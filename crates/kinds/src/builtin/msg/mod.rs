@@ -54,8 +54,12 @@ const PRIORITIES: [(&str, Priority); 8] = [
 /// The default priority.
 const INFO: Priority = Priority(6);
 
-const CONDUCT: Conduct =
-    Conduct { power: Power::Inert, retries: |_| None, harm: Damage::NONE, runs_in_container: true };
+const CONDUCT: Conduct = Conduct {
+    power: Power::Inert,
+    retries: |_| None,
+    damage: Damage::NONE,
+    runs_in_container: true,
+};
 
 /// The kind `msg`.
 pub(super) static KIND: Kind = Kind::new("msg", CONDUCT, FIELDS, build);

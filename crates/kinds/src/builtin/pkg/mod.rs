@@ -89,7 +89,7 @@ const FOREIGN_FIELDS: &[(&str, &str)] = &[
 const CONDUCT: Conduct = Conduct {
     power: Power::Powerful,
     retries: |_| Some(Pace::Slow),
-    harm: Damage {
+    damage: Damage {
         stake: Some(Stake::Package),
         removing_states: &["absent", "uninstalled"],
         needs_state: false,

@@ -116,7 +116,7 @@ const CONDUCT: Conduct = Conduct {
     // Another host could make this one send requests to services that only it can reach.
     power: Power::Powerful,
     retries: |_| None,
-    harm: Damage::NONE,
+    damage: Damage::NONE,
     runs_in_container: true,
 };
 

@@ -41,7 +41,7 @@ const MESSAGE_MAX: usize = 1_500;
 const CONDUCT: Conduct = Conduct {
     power: Power::Powerful,
     retries: |_| None,
-    harm: Damage::NONE,
+    damage: Damage::NONE,
     runs_in_container: true,
 };
 

@@ -70,7 +70,7 @@ static TURN: Mutex<()> = Mutex::new(());
 const CONDUCT: Conduct = Conduct {
     power: Power::Powerful,
     retries: |_| Some(Pace::Slow),
-    harm: Damage::NONE,
+    damage: Damage::NONE,
     runs_in_container: true,
 };
 

@@ -78,7 +78,7 @@ const FOREIGN_FIELDS: &[(&str, &str)] = &[
 const CONDUCT: Conduct = Conduct {
     power: Power::Powerful,
     retries: |_| Some(Pace::Quick),
-    harm: Damage {
+    damage: Damage {
         stake: Some(Stake::Service),
         removing_states: &["stopped"],
         needs_state: true,

@@ -41,7 +41,7 @@ const FIELDS: &[FieldDef] = &[
 const CONDUCT: Conduct = Conduct {
     power: Power::Powerful,
     retries: |_| Some(Pace::Quick),
-    harm: Damage::NONE,
+    damage: Damage::NONE,
     runs_in_container: false,
 };
 

@@ -22,7 +22,7 @@ const CONDUCT: Conduct = Conduct {
     // A resource from another host is dangerous: it can read any file that the agent can read.
     power: Power::Powerful,
     retries: |_| Some(Pace::Slow),
-    harm: Damage::NONE,
+    damage: Damage::NONE,
     runs_in_container: true,
 };
 

@@ -114,7 +114,7 @@ fn restart_keeps_the_held_exports_and_the_end_of_the_hold() {
     host.sees(15, &[]);
     host.restart(315);
     assert_eq!(host.list(0, &[]), Some("a b "));
-    assert_eq!(host.last.next_look, Some(Duration::from_secs(300)));
+    assert_eq!(host.last.next_step_at, Some(Duration::from_secs(300)));
     assert_eq!(host.list(300, &[]), Some(""));
 }
 
@@ -220,7 +220,7 @@ fn stored_guards_open() {
     let mut host = Host::new("rule: r, expect: {max_drop: 50%}");
     host.collector.resume_guards(guards);
     assert_eq!(ids(host.sees(0, &[])), ["file[a]"]);
-    assert_eq!(host.last.next_look, Some(Duration::from_secs(500)));
+    assert_eq!(host.last.next_step_at, Some(Duration::from_secs(500)));
 }
 
 /// An export of `app` that this recipient cannot decrypt.

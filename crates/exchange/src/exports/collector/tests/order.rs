@@ -311,7 +311,7 @@ fn sudden_drop_keeps_last_set_until_timeout_or_acceptance() {
         let input = Input { applied: &site.previous, accepted, ..input };
         let found = collector.step(Duration::from_secs(second), input);
         site.previous.clone_from(&found.resources);
-        let until = found.next_look.map(|at| at.as_secs());
+        let until = found.next_step_at.map(|at| at.as_secs());
         (found.resources.len(), found.messages, until, collector.holds("r"))
     };
     assert_eq!(step(10, 0, &[]), (10, vec![], None, false));

@@ -67,7 +67,7 @@ impl Agent {
     }
 
     fn next(&self) -> Option<u128> {
-        self.last.next_look.map(|at| at.as_millis())
+        self.last.next_step_at.map(|at| at.as_millis())
     }
 }
 
@@ -497,7 +497,7 @@ fn edited_file_ends_every_wait_at_once() {
     agent.edits("resources: {noop: [{name: n}]}\n", rule);
     let found = agent.at(2);
     assert_eq!(ids(&found), ["file[a]", "file[b]"]);
-    assert_eq!((found.is_waiting, found.next_look), (false, None));
+    assert_eq!((found.is_waiting, found.next_step_at), (false, None));
     // A change to the cluster-wide settings also ends the wait. Here, the test adds the host web9.
     agent.hears(&[("a", "/a")]);
     assert_eq!(ids(&agent.at(3)), ["file[a]", "file[b]"], "the rule waits");

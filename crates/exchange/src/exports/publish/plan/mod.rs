@@ -75,7 +75,7 @@ pub fn plan(
     let valid = index_valid_exports(me, wanted, &mut draft.plan.messages);
 
     for (address, export) in &valid {
-        if let Some(why) = stored.forbidden.get(&address.slot()) {
+        if let Some(why) = stored.forbidden.get(&address.topic()) {
             draft.plan.messages.push(format!("XE03 {} is not published: {why}", address.id()));
         } else if export.awaits.is_some() {
             draft.keep_until_ready(address, export);
@@ -194,7 +194,7 @@ impl<'a> Draft<'a> {
     /// or else collecting hosts would wait for the rest of this host's exports.
     fn keep_undeletable_records(&mut self, wanted: &BTreeMap<Address, &WantedExport>) {
         for (address, record) in &self.stored.records {
-            let Some(why) = self.stored.forbidden.get(&address.slot()) else { continue };
+            let Some(why) = self.stored.forbidden.get(&address.topic()) else { continue };
             self.keep_record(address, record);
 
             // No host collects a denied export, so its record needs no warning.
@@ -217,7 +217,7 @@ impl<'a> Draft<'a> {
     fn add_to_summary(&mut self, address: &Address, life: Life, digest: Option<&str>) {
         self.obsolete.remove(address);
         self.plan.exports += 1;
-        let checksum = self.checksums.entry(address.slot().to_string()).or_default();
+        let checksum = self.checksums.entry(address.topic().to_string()).or_default();
         if let Some(digest) = digest {
             checksum.add(Sum::of(&address.name, life, digest));
         }

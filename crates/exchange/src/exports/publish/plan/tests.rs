@@ -623,7 +623,7 @@ proptest! {
         let mut forbidden = BTreeMap::new();
         match fault {
             BadExport::Forbidden | BadExport::ForbiddenAndDropped => {
-                forbidden.insert(bad.slot(), MissingRight::Kind("line".into()));
+                forbidden.insert(bad.topic(), MissingRight::Kind("line".into()));
             }
             BadExport::Denied => bad.problem = Some("XE03 line[bad] is denied".into()),
             BadExport::Nameless => bad.name.clear(),
