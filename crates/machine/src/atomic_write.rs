@@ -1,4 +1,5 @@
-//! Replaces a whole file atomically, so that a reader sees either the old or the new content.
+//! Replaces a whole file atomically, so that a reader sees either the old or the new content. Only
+//! a file that is a mount point is overwritten in place.
 //!
 //! The new content is written to a temporary file in the same directory, which is then synced and
 //! renamed. Kinds call [`replace`] once they know that a file must change. A [`ConfinedPath`] is a
@@ -52,7 +53,7 @@ pub fn replace<'a>(
 
 /// Like [`replace`], in an open directory. The file takes its owner and mode from `old_file`, or
 /// else from `defaults`. `before_rename` gets the temporary name, and can still reject the new
-/// file. After any error, the old file stays and the temporary one is removed.
+/// file. After an error up to that point, the old file stays and the temporary one is removed.
 pub fn replace_in(
     directory: &OpenDirectory<'_>,
     old_file: Option<&File>,

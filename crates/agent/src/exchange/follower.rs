@@ -95,7 +95,7 @@ impl Follower {
                 Ok(()) = self.accepted.changed() => self.accept_store(&mut tracker),
                 Ok(()) = sources.verdicts.changed() => {}
                 (digest, content) = sources.downloads.next() => {
-                    tracker.roster.fetched(&digest, content);
+                    tracker.roster.add_body(&digest, content);
                 }
                 worked = sources.clock.next() => tracker.count(worked.ok()),
                 () = until(update_due) => {}

@@ -4,7 +4,8 @@
 //! - A resource that makes blocking calls, such as a file, uses a small thread pool. If it *stages*
 //!   a temporary file, it then joins a batch that shares one disk sync ([`super::batch`]).
 //! - Edits of the same file run as a group, which writes the file once ([`super::edit_groups`]).
-//! - Every other run, and every delayed run, gets a task of its own.
+//! - Every other run gets a task of its own. So does any run that is delayed, or that has the
+//!   checks of a deploy on trial.
 
 use std::collections::BTreeMap;
 use std::sync::Weak;
@@ -147,7 +148,8 @@ impl Runs {
         });
     }
 
-    /// Adds an edit to the group of its file. The group starts at the next call of [`Runs::next`].
+    /// Adds an edit to the group of its file. [`Runs::next`] starts the group once no other group
+    /// of that file is running.
     pub(super) fn start_edit(&mut self, ready: ReadyRun, file: String, is_guarded: bool) {
         let span = self.register_run(&ready);
         let file = (file, ready.context.within.clone());

@@ -83,7 +83,7 @@ fn build_graph(
     compiled.notes = automatic_edges::add(graph);
     written_order::add(graph, program.resources.iter().map(|spec| &spec.id));
 
-    // Resources with the same `validate` command form a set, which changes as a whole.
+    // Resources with the same `validate` without `%s` form a set, which changes as a whole.
     let set_conflicts = sets::add_sets(graph);
     let mistakes = sets::errors(program, graph, &set_conflicts);
 

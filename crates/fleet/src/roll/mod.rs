@@ -69,7 +69,8 @@ pub struct Roll<'a> {
     pub gate: Option<Gate>,
     /// The largest number of hosts in one batch.
     pub serial: usize,
-    /// The time limit for each wait: for the lock, for the gate, and for a batch.
+    /// The time limit for each wait: for the lock, for the gate (plus its pause), and for a batch
+    /// (plus the timeout of a command).
     pub wait: Duration,
     pub start: RollStart,
     pub on_failure: OnFailure,

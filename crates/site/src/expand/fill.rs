@@ -134,8 +134,8 @@ impl Expander<'_> {
         work.keep(ITEM_BYTES);
     }
 
-    /// Keeps a few findings of an item, and at most one for each place. The first error is kept
-    /// even beyond that, because it marks the whole result as failed.
+    /// Keeps a few findings of an item, and at most one for each place. If the first error of the
+    /// declaration is among them, it is always kept, because it marks the whole result as failed.
     fn keep_findings(&mut self, findings: Vec<Diagnostic>, loop_item: Option<&LoopItem>) {
         let room = FINDINGS_MAX.saturating_sub(self.result.findings.len()).max(1);
         for mut finding in findings.into_iter().take(room) {

@@ -17,8 +17,8 @@ use crate::yaml::program::checks::Passed;
 use quorate_base::spec::UndoPolicy;
 use quorate_engine::graph::{PackageOrder, ResourceSpec};
 
-/// The results of the last expansion. Use a memo with one site only. Hosts can share it, and
-/// then share the resources that they have in common.
+/// The results of the last expansion. Use a memo with one version of a site only. Hosts can share
+/// it, and then share the resources that they have in common.
 #[derive(Default)]
 pub struct Memo {
     /// For each use of a role, an entry for each of its declarations.

@@ -1,6 +1,7 @@
 //! Compiles a site. This is the first step on the way from a site to the program of a host.
 //!
-//! The agent and the commands call [`Source::read`] once for each version of a site. It reads the
+//! [`Source::read`] compiles one version of a site. For a deploy, the agent calls
+//! [`Source::read_changed`] instead, which reuses the unchanged roles. Each of them reads the
 //! *graph file*, which is the site's main file, and then each role that the site uses, in
 //! [`super::read_role`]. No host is known yet, so templates are compiled but not evaluated.
 //! [`Source::for_host`] is the next step.

@@ -30,7 +30,7 @@ impl<'v> Run<'v> {
         })
     }
 
-    /// The value of a name in [`Vars`].
+    /// The value of a name in [`crate::Vars`].
     pub(super) fn exported(&self, name: &str) -> Option<Val<'v>> {
         self.vars.and_then(|vars| match (name, &vars.exports) {
             ("me", _) => Some(Val::Map(Map::Me(vars.me))),

@@ -2,12 +2,12 @@
 //!
 //! A command parses a page, starts a [`Cluster`] of nodes for it, and calls [`chapter`]. The
 //! result, an [`Observed`], goes to [`crate::judge`], which decides whether the page passes. While
-//! it runs, the runner asks the judge only whether to repeat a block, or to stop.
+//! it runs, the runner also asks the judge, for example whether to repeat a block, or to stop.
 //!
 //! A page assumes a reader who keeps a terminal open, so each node has a *lasting shell* that keeps
 //! its directory and variables from block to block. These shells, the servers that they have
 //! started and the captured values make up the [`RunState`]. A copy of it is saved after each
-//! block, so that `write` and the tour can [`rewind`] and [`resume`] on the same nodes.
+//! block, so that `write` can [`rewind`] and [`resume`] on the same nodes.
 
 mod addresses;
 mod answers;
@@ -200,7 +200,7 @@ pub(crate) fn rewind(
     Ok(())
 }
 
-/// Runs the blocks of one chapter. The other files of this module add a group of methods each.
+/// Runs the blocks of one chapter. Other files of this module add further methods.
 struct Runner<'a> {
     chapter: &'a Chapter,
     cluster: &'a dyn Cluster,

@@ -1,7 +1,7 @@
 //! Maintains the *presence record*, the key that marks this host as online, and its lease.
 //!
-//! The record also acts as a lock on the host name. Each write of the publisher has a *guard*: the
-//! condition that the record is unchanged. So an agent that has lost the name can no longer write.
+//! The record also acts as a lock on the host name. Each write of a step has a *guard*: the
+//! condition that the record is unchanged. So an agent that has lost the name cannot publish.
 
 use std::time::Duration;
 

@@ -244,7 +244,7 @@ impl Membership {
                 self.stage = Stage::Serving { led: now, votes, listed: false };
                 Vec::new()
             }
-            // The only command of this stage corrects this host's URLs in the member list.
+            // `Command::Correct` has succeeded. No other command of this stage has a result.
             Stage::Serving { led, votes, .. } => {
                 self.stage = Stage::Serving { led, votes, listed: true };
                 Vec::new()

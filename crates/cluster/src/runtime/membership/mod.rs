@@ -193,8 +193,8 @@ impl<'a> MembershipRunner<'a> {
         self.queued.push_back(Input::from_write(self.agent, result));
     }
 
-    /// Waits for the next event. All futures live in `self`, so the ones that lose the race
-    /// continue in the next call.
+    /// Waits for the next event. The futures that do work live in `self`, so the ones that lose the
+    /// race continue in the next call.
     async fn wait_for_input(&mut self) -> Input {
         self.update_futures();
         let agent = self.agent;

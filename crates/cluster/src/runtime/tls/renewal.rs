@@ -199,16 +199,15 @@ pub(super) async fn learn_members(agent: &Arc<Context>) {
             wake.notified().await;
             let Ok(noted) = agent.store.range(&keys::members()).await else { continue };
             let Some((_, members)) = agent.rpc.members(&agent.own_url).await else { continue };
-            // Older quorate versions never request a member certificate, so etcd would lock out
-            // their hosts. Wait until no host runs such a version. A host runs an older version if
-            // its `HostRecord` has no public key. Check all hosts, because any of them may become a
-            // member later.
+            // A host that brings its own certificate files has no key in its record, and never
+            // requests a member certificate, so etcd would lock it out. Check all hosts, because
+            // any of them may become a member later.
             let Ok(hosts) = agent.store.range(&PerHost::Host.all()).await else { continue };
-            let is_new = |entry: &Entry| {
+            let has_key = |entry: &Entry| {
                 keys::read::<HostRecord>(&entry.value).is_some_and(|host| !host.key.is_empty())
             };
             let is_noted = |id| noted.entries.iter().any(|entry| entry.key == keys::member(id));
-            if hosts.entries.iter().all(is_new)
+            if hosts.entries.iter().all(has_key)
                 && members.iter().all(|one| is_noted(one.id))
                 && let Err(why) = agent.folder.update(|identity| identity.members_only = true)
             {

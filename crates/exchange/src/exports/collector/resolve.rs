@@ -24,7 +24,7 @@ use quorate_engine::graph::Collected;
 type RuleNames = BTreeSet<Arc<str>>;
 
 pub(super) struct Resolution {
-    /// The resources, edges and messages. The caller fills in the other fields.
+    /// The caller still fills in the places, the guards, the removals and the next step.
     pub(super) collection: Collection,
     /// The result of each rule that has one.
     pub(super) results: BTreeMap<Arc<str>, RuleResult>,

@@ -326,7 +326,7 @@ impl Roster {
     }
 
     /// Stores a fetched body. If the fetch has failed, `content` holds the error instead of fields.
-    pub fn fetched(&mut self, digest: &str, content: Content) -> bool {
+    pub fn add_body(&mut self, digest: &str, content: Content) -> bool {
         self.bodies.keep(digest, content);
         self.reread_bodies(|body| body.digest == digest)
     }

@@ -143,10 +143,10 @@ pub enum Mark {
     Conflict,
 }
 
-/// A masked failure of `quorate check`.
+/// A finding of `quorate check`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mistake {
-    /// The line in the edited file, from 1. `None` if the masked failure is in another file.
+    /// The line in the edited file, from 1. `None` if the finding is in another file.
     pub line: Option<usize>,
     /// False for a warning.
     pub is_error: bool,

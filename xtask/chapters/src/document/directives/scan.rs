@@ -21,8 +21,8 @@ const INCLUDED: &str = "it is included from another file";
 const ADD_DIRECTIVE: &str = "mark it with `run`, or with `skip \"REASON\"`";
 
 impl PageReader<'_> {
-    /// Reads one page of the chain. Mistakes are collected in `problems`. Only a wrong header or
-    /// an unclosed comment is an error, which stops the reading.
+    /// Reads one page of the chain. Most mistakes are collected in `problems`. The reading stops at
+    /// an unclosed comment, and at the header if it, the shared script or anything before is wrong.
     pub(super) fn scan_page(&mut self, page: Link) -> Result<(), Vec<Problem>> {
         let all_lines = &self.source.lines;
         self.header = header::idle();

@@ -3,8 +3,8 @@
 //! A line that contains only `...` matches any number of lines. `[..]` matches any text within a
 //! line. `[NAME]` matches the redaction placeholders `[NAME]`, `[NAME1]`, `[NAME2]` and so on.
 //! `{{re: REGEX}}` matches a regular expression. Column widths in tables vary, so all sequences of
-//! two or more spaces count as equal. A tab equals the spaces that a terminal makes of it. All
-//! other text matches literally.
+//! two or more spaces count as equal. A tab equals the spaces that a terminal makes of it, and
+//! trailing spaces are ignored. All other text matches literally.
 
 #[cfg(test)]
 mod tests;

@@ -190,7 +190,8 @@ impl Template<'_> {
         TemplateValues { open, opened: Some(Vars::of_lists(&with_secrets, lists, self.context.me)) }
     }
 
-    /// Whether the resource would be different without the decrypted fields of its exports.
+    /// Whether the resource has a content field, as a `file` does, and would be different without
+    /// the decrypted fields of its exports.
     fn has_decrypted_content(
         &self,
         kind: &Kind,

@@ -1,7 +1,7 @@
 //! The first step of `cluster up`: finds free ports and a free subnet, and creates the network.
 //!
 //! A [`Site`] holds the subnet and the ports that the user has asked for, if any. The result is a
-//! [`Place`], which has both. Each node publishes one port, at an offset from the *base port*.
+//! [`Place`], which has both. Each published port is at a fixed offset from the *base port*.
 
 use std::net::TcpListener;
 
