@@ -15,17 +15,17 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use super::assemble_ends::{FailedDeclaration, RemovedNames};
-use super::expanded::{Item, Made};
+use super::expanded::{Item, ItemResult};
 use super::form::hash;
 use super::limits::{RESOURCES_MAX, RULES_MAX, too_many};
 use super::links::{Link, Relation, Target};
-use super::placed::{Placed, Walk, with_uses};
+use super::placed::{Placed, Walk, with_role_backtrace};
 use super::resource::{bare_noop, is_hidden};
 use super::rule_names::{is_same_rule, rule_name};
 use super::{Expansion, default_locks, gathered_files, readers};
 use crate::yaml::findings::Findings;
-use crate::yaml::program::checks::{self, Passed};
-use crate::yaml::rules::shadowed;
+use crate::yaml::program::checks::{self, CheckedProgram};
+use crate::yaml::rules::check_shadowed_rules;
 use quorate_base::collections::{QuickHash, QuickMap};
 use quorate_base::diag::{Diagnostic, Span};
 use quorate_base::ident::ResourceId;
@@ -39,13 +39,16 @@ use quorate_template::FullRule;
 ///
 /// `passed` remembers the last program that had no findings, so that its checks need not be
 /// repeated. It is updated for the new program.
-pub(super) fn assemble_program(walk: &Walk<'_>, passed: &mut Option<Passed>) -> Expansion {
+pub(super) fn assemble_program(
+    walk: &Walk<'_>,
+    last_checked: &mut Option<CheckedProgram>,
+) -> Expansion {
     let mut expansion = Expansion::default();
     for placed in &walk.placed {
         for finding in &placed.expanded.findings {
-            expansion.findings.push(with_uses(walk, placed.frame, finding.clone()));
+            expansion.findings.push(with_role_backtrace(walk, placed.frame, finding.clone()));
         }
-        if let Some(error) = &placed.expanded.kept {
+        if let Some(error) = &placed.expanded.fallback_error {
             expansion.kept.push(error.clone());
         }
     }
@@ -54,10 +57,11 @@ pub(super) fn assemble_program(walk: &Walk<'_>, passed: &mut Option<Passed>) -> 
     let mut assembler = Assembler::new(walk);
     let linked_items = assembler.add_members();
     assembler.add_edges(linked_items);
-    let (program, sink) = assembler.finish(passed);
+    let (program, sink) = assembler.finish(last_checked);
 
-    let is_partial_script =
-        |placed: &Placed<'_>| placed.declaration.script().is_some() && placed.expanded.is_partial;
+    let is_partial_script = |placed: &Placed<'_>| {
+        placed.declaration.script().is_some() && placed.expanded.has_omitted_items
+    };
     expansion.is_whole = !walk.placed.iter().any(is_partial_script)
         && !program.resources.iter().any(ResourceSpec::is_stand_in);
 
@@ -121,7 +125,7 @@ pub(super) struct Assembler<'w> {
     /// The failed declarations, by their place.
     pub(super) failures: BTreeMap<Span, FailedDeclaration>,
 
-    /// The places of the links with [`Target::Like`] that already have their edges.
+    /// The places of the links with [`Target::Matching`] that already have their edges.
     pub(super) searched_links: BTreeSet<Span>,
     /// The names that `hosts` and `if` have removed. Computed when an end is first missing.
     pub(super) removed: Option<RemovedNames>,
@@ -174,7 +178,7 @@ impl<'w> Assembler<'w> {
         for placed in &self.walk.placed {
             for (index, item) in placed.expanded.items.iter().enumerate() {
                 let owner = self.add_item(placed, index, item);
-                if !item.links.is_empty() || matches!(item.made, Made::Edge(_)) {
+                if !item.links.is_empty() || matches!(item.result, ItemResult::Edge(_)) {
                     linked_items.push(LinkedItem { placed, item, owner });
                 }
             }
@@ -184,36 +188,36 @@ impl<'w> Assembler<'w> {
 
     /// Adds the item with this index in its declaration. Returns the owner of its links, if any.
     fn add_item(&mut self, placed: &Placed<'_>, index: usize, item: &'w Item) -> Option<LinkOwner> {
-        let member = match &item.made {
-            Made::Resource(spec) if is_hidden(spec) => {
+        let member = match &item.result {
+            ItemResult::Resource(spec) if is_hidden(spec) => {
                 self.add_hidden_resource(spec, placed.frame);
-                if !needs_placeholder(self.walk, placed, item) {
+                if !needs_ordering_noop(self.walk, placed, item) {
                     return None;
                 }
-                self.add_placeholder(spec, placed)
+                self.add_ordering_noop(spec, placed)
             }
-            Made::Resource(spec) => {
+            ItemResult::Resource(spec) => {
                 if restart_lock::KINDS.contains(&spec.id.kind()) {
                     let lock_name = || default_locks::name(self.walk, placed, &spec.id);
                     self.program.default_locks.entry(spec.id.clone()).or_insert_with(lock_name);
                 }
                 self.add_applied_resource(spec, placed.frame)
             }
-            Made::Failure(spec) => {
+            ItemResult::Failure(spec) => {
                 let failure =
                     || FailedDeclaration::new(spec.id.clone(), placed.declaration, self.walk);
                 self.failures.entry(placed.declaration.span).or_insert_with(failure);
                 self.add_applied_resource(spec, placed.frame)
             }
-            Made::Rule(rule) => self.add_rule(rule)?,
-            Made::Use { .. } => {
-                return placed.frames.get(index).copied().flatten().map(LinkOwner::Frame);
+            ItemResult::Rule(rule) => self.add_rule(rule)?,
+            ItemResult::Use { .. } => {
+                return placed.inner_frames.get(index).copied().flatten().map(LinkOwner::Frame);
             }
-            Made::Refresh => {
+            ItemResult::Refresh => {
                 self.refreshes.insert(placed.frame, &item.links);
                 return None;
             }
-            Made::Edge(_) => return None,
+            ItemResult::Edge(_) => return None,
         };
 
         // The member also belongs to each role around its own. No edge can name the site itself.
@@ -254,8 +258,8 @@ impl<'w> Assembler<'w> {
             Some(_) if existing.is_stand_in() => {}
             Some(key) => {
                 let error = conflict_error(existing, &spec, key);
-                let error = with_uses(self.walk, first.frame, error);
-                let mut error = with_uses(self.walk, frame, error);
+                let error = with_role_backtrace(self.walk, first.frame, error);
+                let mut error = with_role_backtrace(self.walk, frame, error);
                 error.related.dedup_by_key(|(span, _)| *span);
                 self.sink.add(error);
             }
@@ -278,7 +282,7 @@ impl<'w> Assembler<'w> {
 
     /// Adds the `noop` that takes the place of a hidden resource in the order. A hidden resource is
     /// not a vertex of the graph, so its export waits for the `noop` instead.
-    fn add_placeholder(&mut self, spec: &ResourceSpec, placed: &Placed<'_>) -> Member {
+    fn add_ordering_noop(&mut self, spec: &ResourceSpec, placed: &Placed<'_>) -> Member {
         let mut noop = bare_noop(spec.placeholder_id().name().to_owned(), spec.span);
         if self.applied.contains_key(&noop.id) {
             return Member::Resource(noop.id);
@@ -311,7 +315,7 @@ impl<'w> Assembler<'w> {
     }
 
     /// Moves the rules into the program, and runs the checks that need the whole program.
-    fn finish(self, passed: &mut Option<Passed>) -> (Arc<Program>, Findings) {
+    fn finish(self, last_checked: &mut Option<CheckedProgram>) -> (Arc<Program>, Findings) {
         let Assembler { walk, mut program, mut rules, mut sink, .. } = self;
         if let Some(first_excess) = program.resources.get(RESOURCES_MAX) {
             sink.add(too_many(first_excess.span, RESOURCES_MAX, "resources"));
@@ -325,7 +329,7 @@ impl<'w> Assembler<'w> {
 
         let program = Arc::new(program);
         if sink.errors == 0 {
-            check_program(walk, &program, passed, &mut sink);
+            check_program(walk, &program, last_checked, &mut sink);
         }
         (program, sink)
     }
@@ -335,24 +339,25 @@ impl<'w> Assembler<'w> {
 fn check_program(
     walk: &Walk<'_>,
     program: &Arc<Program>,
-    passed: &mut Option<Passed>,
+    last_checked: &mut Option<CheckedProgram>,
     sink: &mut Findings,
 ) {
-    shadowed(&program.collect, sink);
-    readers::check(walk, program, sink);
-    gathered_files::check(program, sink);
+    check_shadowed_rules(&program.collect, sink);
+    readers::check_who_may_read(walk, program, sink);
+    gathered_files::check_single_writer(program, sink);
 
-    let shared = match passed.take().filter(|last| last.covers(builtin::all(), program)) {
-        Some(last) => last.shared,
-        None => checks::between(builtin::all(), program, sink),
-    };
+    let shared_objects =
+        match last_checked.take().filter(|last| last.also_holds_for(builtin::all(), program)) {
+            Some(last) => last.shared_objects,
+            None => checks::check_across_resources(builtin::all(), program, sink),
+        };
     if sink.found.is_empty() {
-        *passed = Some(Passed { program: program.clone(), shared });
+        *last_checked = Some(CheckedProgram { program: program.clone(), shared_objects });
     }
 }
 
 /// Whether the site explicitly orders a hidden resource, or a role around it, after something.
-fn needs_placeholder(walk: &Walk<'_>, placed: &Placed<'_>, item: &Item) -> bool {
+fn needs_ordering_noop(walk: &Walk<'_>, placed: &Placed<'_>, item: &Item) -> bool {
     // In mcl, an edge to a hidden resource has no effect.
     if placed.declaration.script().is_some() {
         return false;
@@ -373,9 +378,9 @@ fn needs_placeholder(walk: &Walk<'_>, placed: &Placed<'_>, item: &Item) -> bool 
 
 /// Copies a resource, and replaces the short names of the frame's outputs with their full names.
 fn with_qualified_ids(walk: &Walk<'_>, frame: usize, spec: &ResourceSpec) -> ResourceSpec {
-    let mut spec = ResourceSpec { id: walk.qualified(frame, &spec.id), ..spec.clone() };
+    let mut spec = ResourceSpec { id: walk.qualified_id(frame, &spec.id), ..spec.clone() };
     for received in spec.receives.values_mut() {
-        received.receive.from = walk.qualified(frame, &received.receive.from);
+        received.receive.from = walk.qualified_id(frame, &received.receive.from);
     }
     spec
 }

@@ -4,7 +4,7 @@
 use std::collections::HashSet;
 
 use super::assemble::{Assembler, LinkOwner, LinkedItem, Member};
-use super::expanded::{Item, Made};
+use super::expanded::{Item, ItemResult};
 use super::limits::{RESOURCES_MAX, too_many};
 use super::links::{Link, Relation, Target};
 use super::placed::Placed;
@@ -30,7 +30,7 @@ impl Assembler<'_> {
             if self.has_too_many_edges {
                 return;
             }
-            if let Made::Edge(edge) = &item.made {
+            if let ItemResult::Edge(edge) = &item.result {
                 self.add_declared_edge(placed, edge);
             }
 
@@ -55,9 +55,10 @@ impl Assembler<'_> {
             return;
         }
 
-        let from =
-            self.resolve_resource(&self.walk.qualified(placed.frame, &edge.from), edge.from_span);
-        let to = self.resolve_resource(&self.walk.qualified(placed.frame, &edge.to), edge.to_span);
+        let from = self
+            .resolve_resource(&self.walk.qualified_id(placed.frame, &edge.from), edge.from_span);
+        let to =
+            self.resolve_resource(&self.walk.qualified_id(placed.frame, &edge.to), edge.to_span);
         if let (Some(Member::Resource(from)), Some(Member::Resource(to))) = (from, to)
             && !self.is_failure(&to)
         {
@@ -68,9 +69,9 @@ impl Assembler<'_> {
     /// Adds the edges between the members of an item and those that one of its links names.
     fn add_link(&mut self, placed: &Placed<'_>, item: &Item, link: &Link, owners: &[Member]) {
         let is_mcl = placed.declaration.script().is_some();
-        let targets = match (&link.target, &item.made) {
+        let targets = match (&link.target, &item.result) {
             // The `if` of a failed declaration might be false, so a missing end is no error.
-            (_, Made::Failure(_)) => {
+            (_, ItemResult::Failure(_)) => {
                 let sink = std::mem::take(&mut self.sink);
                 let targets = self.members_of_link(link, placed.frame);
                 self.sink = sink;

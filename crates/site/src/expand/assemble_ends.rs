@@ -30,7 +30,7 @@ impl Assembler<'_> {
                 return members;
             }
             Target::Resource(id) => {
-                self.resolve_resource(&self.walk.qualified(frame, id), link.span)
+                self.resolve_resource(&self.walk.qualified_id(frame, id), link.span)
             }
             Target::Output(id) => Some(Member::Resource(id.clone())),
             Target::Rule(name) => match self.rules.iter().position(|rule| *rule.id == **name) {
@@ -38,10 +38,10 @@ impl Assembler<'_> {
                 None => self.resolve_missing(&rule_id(name), link.span),
             },
             Target::Role(..) => return self.members_of_role(link),
-            Target::Like(pattern) if self.searched_links.insert(link.span) => {
+            Target::Matching(pattern) if self.searched_links.insert(link.span) => {
                 return self.applied_matching(pattern).collect();
             }
-            Target::Like(_) => None,
+            Target::Matching(_) => None,
         };
         found.into_iter().collect()
     }
@@ -169,7 +169,8 @@ impl Assembler<'_> {
     /// Whether this host has the role, and no use of it was lost to `hosts`, `if` or an error.
     fn knows_all_uses(&self, role: usize) -> bool {
         let is_lost_use = |placed: &Placed<'_>| {
-            let is_incomplete = placed.expanded.is_partial || placed.expanded.error().is_some();
+            let is_incomplete =
+                placed.expanded.has_omitted_items || placed.expanded.error().is_some();
             is_incomplete && placed.declaration.role() == Some(role)
         };
         self.uses.contains_key(&role)
@@ -202,7 +203,7 @@ impl Assembler<'_> {
         if self.applies_or_collects(id) || self.hidden.contains_key(id) {
             return true;
         }
-        if placed.expanded.is_partial {
+        if placed.expanded.has_omitted_items {
             return false;
         }
 
@@ -298,7 +299,7 @@ pub(super) struct RemovedNames {
 
 impl RemovedNames {
     fn of(walk: &Walk<'_>) -> Self {
-        let partial = walk.placed.iter().filter(|placed| placed.expanded.is_partial);
+        let partial = walk.placed.iter().filter(|placed| placed.expanded.has_omitted_items);
         let left_out = partial
             .map(|placed| (placed.declaration, placed.frame))
             .chain(walk.skipped.iter().copied());

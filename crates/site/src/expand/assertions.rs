@@ -2,10 +2,10 @@
 //!
 //! A host that fails an assertion gets no program at all, so that nothing changes on it.
 
-use super::declaration::{Declaration, Open, What, own, structure};
+use super::declaration::{Declaration, DeclarationKind, TemplatedBody, own, structure};
 use super::evaluate::{Failure, Scope};
 use super::form::{Form, Shape};
-use super::placed::{Walk, with_uses};
+use super::placed::{Walk, with_role_backtrace};
 use super::reader::{Reader, find};
 use crate::yaml::keys::ASSERTION_KEYS;
 use crate::yaml::tree::node::{Data, Entry, Node};
@@ -29,7 +29,7 @@ impl Reader<'_> {
             return None;
         };
 
-        Some(self.declaration(What::Assertion, that.span, entries, |reader| {
+        Some(self.declaration(DeclarationKind::Assertion, that.span, entries, |reader| {
             reader.map(item.span, own(entries), Self::assertion_key)
         }))
     }
@@ -48,13 +48,17 @@ impl Reader<'_> {
 }
 
 /// Fails at the first condition that does not hold, so a later one may rely on the earlier ones.
-pub(super) fn check(open: &Open, scope: Scope<'_>, work: &mut Work) -> Result<(), Failure> {
-    for condition in open.field("that").map(Form::items).unwrap_or_default() {
+pub(super) fn check(
+    templated: &TemplatedBody,
+    scope: Scope<'_>,
+    work: &mut Work,
+) -> Result<(), Failure> {
+    for condition in templated.field("that").map(Form::items).unwrap_or_default() {
         if scope.holds(condition, work)? {
             continue;
         }
 
-        let message = open.field("msg").map(|msg| scope.value(msg, work)).transpose()?;
+        let message = templated.field("msg").map(|msg| scope.value(msg, work)).transpose()?;
         let message = match (message.and_then(|(value, _)| value), &condition.shape) {
             (Some(value), _) => value.into_text(),
             (None, Shape::Text(text)) => text.source().to_owned(),
@@ -73,9 +77,11 @@ fn failed(span: Span, message: &str) -> Failure {
 /// The errors of all assertions of a host.
 pub(super) fn failures(walk: &Walk<'_>) -> Vec<Diagnostic> {
     let mut all = Vec::new();
-    for placed in walk.placed.iter().filter(|it| matches!(it.declaration.what, What::Assertion)) {
+    for placed in
+        walk.placed.iter().filter(|it| matches!(it.declaration.kind, DeclarationKind::Assertion))
+    {
         let errors = placed.expanded.findings.iter().filter(|found| found.is_error());
-        all.extend(errors.map(|found| with_uses(walk, placed.frame, found.clone())));
+        all.extend(errors.map(|found| with_role_backtrace(walk, placed.frame, found.clone())));
     }
     all
 }

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use serde_json::json;
 
 use super::Source;
-use super::declaration::{Body, Declaration, Open, What};
+use super::declaration::{Body, Declaration, DeclarationKind, TemplatedBody};
 use super::evaluate::{Failure, Scope, Taint};
-use super::expanded::{Expanded, Item, Made};
+use super::expanded::{Expanded, Item, ItemResult};
 use super::form::entry;
 use super::links::{Link, Relation, Target};
 use super::reader::{Reader, find};
@@ -51,9 +51,9 @@ impl Source {
 /// The declaration that has Puppet compile `environment` on a host, also without a class.
 fn whole_catalog(environment: &str, span: Span) -> Declaration {
     let uses = catalog::program_of(environment, true).resources.into_iter();
-    let items = uses.map(|spec| Item::new(Made::Resource(ResourceSpec { span, ..spec })));
+    let items = uses.map(|spec| Item::new(ItemResult::Resource(ResourceSpec { span, ..spec })));
     let body = Body::Fixed(Arc::new(Expanded::of(items.collect())));
-    Declaration { what: What::Resource(&KIND), span, selector: None, body, gone: None }
+    Declaration { kind: DeclarationKind::Resource(&KIND), span, selector: None, body, gone: None }
 }
 
 fn is_class(name: &str) -> bool {
@@ -64,7 +64,7 @@ fn is_class(name: &str) -> bool {
 }
 
 impl Reader<'_> {
-    pub(super) fn site_puppet(&mut self, entries: &[Entry]) -> Option<()> {
+    pub(super) fn read_puppet_settings(&mut self, entries: &[Entry]) -> Option<()> {
         self.puppet.is_used |= entries.iter().any(|entry| &*entry.key.text == PUPPET);
         let value = find(entries, PUPPET).filter(|value| self.is_literal(PUPPET, value))?;
         let entries = expect::map(value, "`puppet`", "with `export` or `nodes`", &mut self.sink)?;
@@ -87,7 +87,7 @@ impl Reader<'_> {
     }
 
     /// Gives every host a catalog if the site asks for its node blocks. Warns if nothing runs them.
-    pub(super) fn node_blocks(&mut self, site: Span) {
+    pub(super) fn add_puppet_node_blocks(&mut self, site: Span) {
         let has_class = self.roles.iter().any(|role| role.class.is_some());
         match self.puppet.nodes {
             Some((true, span)) => match self.files.locate(PUPPET) {
@@ -149,13 +149,13 @@ impl Reader<'_> {
 /// Returns what is inside the use of a class: one resource, which a `notify` also refreshes.
 pub(super) fn expand(
     class: &str,
-    open: &Open,
+    templated: &TemplatedBody,
     (source, scope): (&Source, Scope<'_>),
     work: &mut Work,
 ) -> Result<Expanded, Failure> {
-    let span = open.form.span;
+    let span = templated.form.span;
     let mut all = Taint::default();
-    let params = open.field("params").map(|form| {
+    let params = templated.field("params").map(|form| {
         form.value(&mut |text| {
             let (value, taint) = scope.text(text, work)?;
             if taint.is_empty() {
@@ -176,7 +176,10 @@ pub(super) fn expand(
     let spec = catalog::use_of_class(class, &params, source.puppet.environment.as_deref(), span);
     let links =
         vec![Link { relation: Relation::Notify, target: Target::Resource(spec.id.clone()), span }];
-    let items = vec![Item::new(Made::Resource(spec)), Item { links, ..Item::new(Made::Refresh) }];
+    let items = vec![
+        Item::new(ItemResult::Resource(spec)),
+        Item { links, ..Item::new(ItemResult::Refresh) },
+    ];
     Ok(Expanded { secrets: all.secrets, ..Expanded::of(items) })
 }
 

@@ -19,7 +19,7 @@ const INPUTS: [&str; 7] =
     ["source", "template", "fragments", "input", "inputs", "script", "key_file"];
 
 pub(super) struct Declaration {
-    pub(super) what: What,
+    pub(super) kind: DeclarationKind,
     pub(super) span: Span,
     pub(super) selector: Option<Selector>,
     pub(super) body: Body,
@@ -27,7 +27,7 @@ pub(super) struct Declaration {
 }
 
 #[derive(Clone, Copy)]
-pub(super) enum What {
+pub(super) enum DeclarationKind {
     Resource(&'static Kind),
     Edge,
     /// A collect rule, with its index in its file.
@@ -45,14 +45,14 @@ pub(super) enum What {
 pub(super) enum Body {
     /// A resource without templates and edges is read once, and all hosts share it.
     Fixed(Arc<Expanded>),
-    Open(Box<Open>),
+    Templated(Box<TemplatedBody>),
     Mcl(Box<Script>),
 }
 
 /// A declaration that is filled for each host.
-pub(super) struct Open {
+pub(super) struct TemplatedBody {
     pub(super) for_each: Option<Form>,
-    pub(super) test: Option<Form>,
+    pub(super) condition: Option<Form>,
     pub(super) links: Vec<(Relation, Form)>,
     /// A map with all other keys.
     pub(super) form: Form,
@@ -68,28 +68,28 @@ impl Declaration {
     pub(super) fn inputs(&self) -> &[Read] {
         match &self.body {
             Body::Fixed(_) => &[],
-            Body::Open(open) => &open.inputs,
+            Body::Templated(templated) => &templated.inputs,
             Body::Mcl(script) => &script.inputs,
         }
     }
 
     pub(super) fn kind_name(&self) -> Option<&'static str> {
-        if let What::Resource(kind) = self.what { Some(kind.name()) } else { None }
+        if let DeclarationKind::Resource(kind) = self.kind { Some(kind.name()) } else { None }
     }
 
     pub(super) fn role(&self) -> Option<usize> {
-        if let What::Use(role) = self.what { Some(role) } else { None }
+        if let DeclarationKind::Use(role) = self.kind { Some(role) } else { None }
     }
 }
 
-impl Open {
+impl TemplatedBody {
     pub(super) fn field(&self, key: &str) -> Option<&Form> {
         field_of(&self.form, key)
     }
 
     pub(super) fn forms(&self) -> impl Iterator<Item = &Form> {
         let links = self.links.iter().map(|(_, form)| form);
-        self.for_each.iter().chain(&self.test).chain(links).chain([&self.form])
+        self.for_each.iter().chain(&self.condition).chain(links).chain([&self.form])
     }
 }
 

@@ -5,7 +5,7 @@
 //! except for a number that tells equal entries apart: `svc.shop`, or `db.2/svc.postgresql`.
 
 use super::declaration::{Body, Declaration};
-use super::expanded::Made;
+use super::expanded::ItemResult;
 use super::form::Shape;
 use super::placed::{Parent, Placed, Walk};
 use quorate_base::ident::ResourceId;
@@ -55,17 +55,17 @@ fn number(
 }
 
 fn has_loop(declaration: &Declaration) -> bool {
-    matches!(&declaration.body, Body::Open(open) if open.for_each.is_some())
+    matches!(&declaration.body, Body::Templated(templated) if templated.for_each.is_some())
 }
 
 /// The `name` of a resource as the site writes it, with its templates.
 fn written_name(declaration: &Declaration) -> Option<&str> {
     match &declaration.body {
-        Body::Fixed(expanded) => match &expanded.items.iter().next()?.made {
-            Made::Resource(spec) => Some(spec.id.name()),
+        Body::Fixed(expanded) => match &expanded.items.iter().next()?.result {
+            ItemResult::Resource(spec) => Some(spec.id.name()),
             _ => None,
         },
-        Body::Open(open) => match &open.field("name")?.shape {
+        Body::Templated(templated) => match &templated.field("name")?.shape {
             Shape::Scalar { text, .. } => Some(text.as_str()),
             Shape::Text(text) => Some(text.source()),
             _ => None,

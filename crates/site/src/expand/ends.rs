@@ -5,12 +5,12 @@ use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
 use super::Source;
-use super::declaration::{Body, Declaration, Open, What, field_of};
+use super::declaration::{Body, Declaration, DeclarationKind, TemplatedBody, field_of};
 use super::evaluate::Scope;
-use super::expanded::Made;
+use super::expanded::ItemResult;
 use super::form::{Form, Shape};
 use super::links::{Link, Pattern, RULE, Relation, Target, rule_id};
-use super::loop_items::{LoopItem, items_of};
+use super::loop_items::{LoopItem, evaluate_loop_items};
 use super::role::Role;
 use super::values::one_line;
 use crate::yaml::findings::Findings;
@@ -26,7 +26,7 @@ fn name_of(value: &Value) -> String {
 }
 
 /// The names that a template can give. They are exact if it reads only the item of a literal list.
-fn patterns_of(kind: &str, name: Option<&Form>, open: &Open) -> Vec<Pattern> {
+fn patterns_of(kind: &str, name: Option<&Form>, templated: &TemplatedBody) -> Vec<Pattern> {
     let exact = |name: &str| Pattern::Exact(ResourceId::new(kind, name.trim_start_matches("@@")));
     let template = match name.map(|name| &name.shape) {
         Some(Shape::Scalar { text, .. }) => return vec![exact(text)],
@@ -40,7 +40,7 @@ fn patterns_of(kind: &str, name: Option<&Form>, open: &Open) -> Vec<Pattern> {
         )))
     };
     let is_closed = template.reads.iter().all(|read| read.root == "item");
-    let names = match open.for_each.as_ref().filter(|_| is_closed).and_then(Form::constant) {
+    let names = match templated.for_each.as_ref().filter(|_| is_closed).and_then(Form::constant) {
         Some(Value::List(items)) => items.iter().map(named).collect(),
         _ => None,
     };
@@ -50,35 +50,43 @@ fn patterns_of(kind: &str, name: Option<&Form>, open: &Open) -> Vec<Pattern> {
 
 /// The resources and rules that a declaration can make.
 pub(super) fn patterns(declaration: &Declaration) -> Vec<Pattern> {
-    let open = match &declaration.body {
-        Body::Open(open) => open,
+    let templated = match &declaration.body {
+        Body::Templated(templated) => templated,
         Body::Mcl(script) => return script.patterns(),
         Body::Fixed(expanded) => {
-            let id = |made: &Made| match made {
-                Made::Resource(spec) => Some(Pattern::Exact(spec.id.clone())),
+            let id = |result: &ItemResult| match result {
+                ItemResult::Resource(spec) => Some(Pattern::Exact(spec.id.clone())),
                 _ => None,
             };
-            return expanded.items.iter().filter_map(|item| id(&item.made)).collect();
+            return expanded.items.iter().filter_map(|item| id(&item.result)).collect();
         }
     };
-    match declaration.what {
-        What::Resource(kind) => patterns_of(kind.name(), open.field("name"), open),
-        What::Rule(_) => {
-            let mut all = patterns_of(RULE, open.field("rule"), open);
+    match declaration.kind {
+        DeclarationKind::Resource(kind) => {
+            patterns_of(kind.name(), templated.field("name"), templated)
+        }
+        DeclarationKind::Rule(_) => {
+            let mut all = patterns_of(RULE, templated.field("rule"), templated);
             let kinds = |map| match field_of(map, "kind").and_then(Form::constant) {
                 Some(Value::List(kinds)) => kinds.iter().map(name_of).collect(),
                 kind => kind.iter().map(name_of).collect::<Vec<String>>(),
             };
-            if let Some(gather) = open.field("gather") {
+            if let Some(gather) = templated.field("gather") {
                 let name = field_of(gather, "name");
-                all.extend(kinds(gather).iter().flat_map(|kind| patterns_of(kind, name, open)));
+                all.extend(
+                    kinds(gather).iter().flat_map(|kind| patterns_of(kind, name, templated)),
+                );
             } else {
                 let any = |kind| Pattern::Open(kind, Default::default());
-                all.extend(kinds(&open.form).into_iter().map(any));
+                all.extend(kinds(&templated.form).into_iter().map(any));
             }
             all
         }
-        What::Edge | What::Use(_) | What::Refresh | What::Mcl | What::Assertion => Vec::new(),
+        DeclarationKind::Edge
+        | DeclarationKind::Use(_)
+        | DeclarationKind::Refresh
+        | DeclarationKind::Mcl
+        | DeclarationKind::Assertion => Vec::new(),
     }
 }
 
@@ -89,26 +97,32 @@ pub(super) fn patterns_here(
     scope: Scope<'_>,
     work: &mut Work,
 ) -> Option<Vec<Pattern>> {
-    let (What::Resource(kind), Body::Open(open)) = (declaration.what, &declaration.body) else {
+    let (DeclarationKind::Resource(kind), Body::Templated(templated)) =
+        (declaration.kind, &declaration.body)
+    else {
         return None;
     };
-    let items = match &open.for_each {
-        Some(list) => items_of(list, scope, work).ok()?.into_iter().map(Some).collect(),
+    let items = match &templated.for_each {
+        Some(list) => evaluate_loop_items(list, scope, work).ok()?.into_iter().map(Some).collect(),
         None => vec![None],
     };
     let named = |item: &Option<LoopItem>| {
         let scope = item.as_ref().map_or(scope, |item| item.scope(scope));
-        let name = scope.value(open.field("name")?, work).ok()?.0?;
+        let name = scope.value(templated.field("name")?, work).ok()?.0?;
         Some(Pattern::Exact(ResourceId::new(kind.name(), name_of(&name))))
     };
     items.iter().map(named).collect()
 }
 
 /// The links to all that would run after a declaration that has failed.
-pub(super) fn successors(open: &Open, scope: Scope<'_>, work: &mut Work) -> Vec<Link> {
+pub(super) fn links_to_successors(
+    templated: &TemplatedBody,
+    scope: Scope<'_>,
+    work: &mut Work,
+) -> Vec<Link> {
     let mut links = Vec::new();
     let mut add = |target, span| links.push(Link { relation: Relation::Before, target, span });
-    let later = open.links.iter().filter(|(relation, _)| *relation != Relation::After);
+    let later = templated.links.iter().filter(|(relation, _)| *relation != Relation::After);
     for form in later.flat_map(|(_, form)| form.items()) {
         let parsed = |value: &Value| Target::parse(value, form.span).ok();
         let targets: Vec<Target> = match (scope.value(form, work), &form.shape) {
@@ -120,13 +134,13 @@ pub(super) fn successors(open: &Open, scope: Scope<'_>, work: &mut Work) -> Vec<
         targets.into_iter().for_each(|target| add(target, form.span));
     }
     // Only an entry of `edges` has such a map.
-    if let Some(to) = open.field("to")
+    if let Some(to) = templated.field("to")
         && let Some(kind) = field_of(to, "kind").and_then(Form::constant)
     {
-        for pattern in patterns_of(&name_of(&kind), field_of(to, "name"), open) {
+        for pattern in patterns_of(&name_of(&kind), field_of(to, "name"), templated) {
             match pattern {
                 Pattern::Exact(id) => add(Target::Resource(id), to.span),
-                _ => add(Target::Like(pattern), to.span),
+                _ => add(Target::Matching(pattern), to.span),
             }
         }
     }
@@ -243,10 +257,10 @@ impl Source {
     }
 
     /// Reports the literal ends that no host can have.
-    pub(super) fn check_ends(&self, sink: &mut Findings) {
+    pub(super) fn check_link_targets(&self, sink: &mut Findings) {
         for declaration in self.roles.iter().flat_map(|role| &role.declarations) {
-            let Body::Open(open) = &declaration.body else { continue };
-            for (relation, form) in &open.links {
+            let Body::Templated(templated) = &declaration.body else { continue };
+            for (relation, form) in &templated.links {
                 form.items().iter().for_each(|form| self.check_end(*relation, form, sink));
             }
         }
@@ -276,7 +290,7 @@ impl Source {
                 let found = self.role_at(&name, relation, form.span).err();
                 return found.into_iter().for_each(|found| sink.add(found));
             }
-            Ok(Target::Like(_)) => return,
+            Ok(Target::Matching(_)) => return,
             Ok(Target::Rule(name)) => rule_id(&name),
             Ok(Target::Resource(id) | Target::Output(id)) => id,
         };

@@ -18,7 +18,7 @@ pub(super) struct Expanded {
     pub(super) items: ItemList,
     pub(super) findings: Vec<Diagnostic>,
     /// Whether `if` has left out an item.
-    pub(super) is_partial: bool,
+    pub(super) has_omitted_items: bool,
     /// The secrets that the fields contain.
     pub(super) secrets: BTreeSet<String>,
     /// The resources and rules with these secrets. `None` means all items.
@@ -26,22 +26,22 @@ pub(super) struct Expanded {
     /// The fields that read a secret or an output.
     pub(super) field_inputs: Vec<FieldInput>,
     /// Identifies the branches that the templates took.
-    pub(super) trail: u64,
+    pub(super) branch_hash: u64,
     /// Set if the items are those of an earlier expansion. Says why there is no new result.
-    pub(super) kept: Option<String>,
+    pub(super) fallback_error: Option<String>,
 }
 
 /// The result of a declaration for one item.
 #[derive(Clone)]
 pub(super) struct Item {
-    pub(super) made: Made,
+    pub(super) result: ItemResult,
     pub(super) links: Vec<Link>,
     /// The value of `item`, without its secrets.
-    pub(super) item: Option<Value>,
+    pub(super) loop_value: Option<Value>,
 }
 
 #[derive(Clone)]
-pub(super) enum Made {
+pub(super) enum ItemResult {
     Resource(ResourceSpec),
     Edge(EdgeSpec),
     Rule(Arc<FullRule>),
@@ -51,7 +51,7 @@ pub(super) enum Made {
         /// The parameters that the use gives, without the defaults of the role.
         params: Box<Names>,
         /// The resources of a role that is a class of Puppet.
-        class_content: Option<Arc<Expanded>>,
+        puppet_resources: Option<Arc<Expanded>>,
     },
     /// The links are the resources that a `notify` to the role reaches.
     Refresh,
@@ -69,20 +69,20 @@ impl Expanded {
     }
 }
 
-impl Made {
+impl ItemResult {
     /// The resource that is declared or gathered.
     pub(super) fn resource_id(&self) -> Option<&ResourceId> {
         match self {
-            Made::Resource(spec) => Some(&spec.id),
-            Made::Rule(rule) => rule.gather.as_ref().map(|gather| &gather.id),
+            ItemResult::Resource(spec) => Some(&spec.id),
+            ItemResult::Rule(rule) => rule.gather.as_ref().map(|gather| &gather.id),
             _ => None,
         }
     }
 }
 
 impl Item {
-    pub(super) fn new(made: Made) -> Self {
-        Item { made, links: Vec::new(), item: None }
+    pub(super) fn new(result: ItemResult) -> Self {
+        Item { result, links: Vec::new(), loop_value: None }
     }
 }
 

@@ -7,7 +7,7 @@ use serde::Serialize;
 use super::declaration::{Body, Declaration};
 use super::ends::patterns;
 use super::evaluate::{Note, Outcome, Taint};
-use super::expanded::{self, Item, Made};
+use super::expanded::{self, Item, ItemResult};
 use super::form::Form;
 use super::links::Target;
 use super::placed::{Parent, Placed, Walk};
@@ -117,15 +117,15 @@ impl Walk<'_> {
 
     /// The name of an item as a subject.
     fn id_of(&self, frame: usize, item: &Item) -> Option<String> {
-        Some(match &item.made {
-            Made::Resource(spec) | Made::Failure(spec) => {
-                self.qualified(frame, &spec.id).to_string()
+        Some(match &item.result {
+            ItemResult::Resource(spec) | ItemResult::Failure(spec) => {
+                self.qualified_id(frame, &spec.id).to_string()
             }
-            Made::Rule(rule) => match &rule.gather {
+            ItemResult::Rule(rule) => match &rule.gather {
                 Some(gather) => gather.id.to_string(),
                 None => format!("rule:{}", rule.id),
             },
-            Made::Edge(_) | Made::Use { .. } | Made::Refresh => return None,
+            ItemResult::Edge(_) | ItemResult::Use { .. } | ItemResult::Refresh => return None,
         })
     }
 
@@ -133,7 +133,8 @@ impl Walk<'_> {
         let mut all = Vec::new();
         for placed in &self.placed {
             for item in placed.expanded.items.iter() {
-                let rule = if let Made::Rule(rule) = &item.made { Some(&rule.id) } else { None };
+                let rule =
+                    if let ItemResult::Rule(rule) = &item.result { Some(&rule.id) } else { None };
                 let by_rule = rule.is_some_and(|id| is_wanted(&format!("rule:{id}"), placed.frame));
                 let id = self.id_of(placed.frame, item);
                 let id = id.filter(|id| by_rule || is_wanted(id, placed.frame));
@@ -148,19 +149,19 @@ impl Walk<'_> {
         let field = |(key, value): (&str, &quorate_base::spec::Value)| {
             (key.to_owned(), one_line(&value.into()))
         };
-        let fields = match &item.made {
-            Made::Resource(spec) | Made::Failure(spec) => {
+        let fields = match &item.result {
+            ItemResult::Resource(spec) | ItemResult::Failure(spec) => {
                 spec.fields.iter().map(field).collect::<BTreeMap<_, _>>()
             }
-            Made::Rule(rule) => {
+            ItemResult::Rule(rule) => {
                 let fields = rule.gather.as_ref().map_or(&rule.set, |gather| &gather.fields);
                 fields.iter().map(|(key, value)| field((key, value))).collect::<BTreeMap<_, _>>()
             }
-            Made::Edge(_) | Made::Use { .. } | Made::Refresh => BTreeMap::new(),
+            ItemResult::Edge(_) | ItemResult::Use { .. } | ItemResult::Refresh => BTreeMap::new(),
         };
-        let span = match (&item.made, declaration.script()) {
-            (Made::Resource(spec), Some(_)) => spec.span,
-            (Made::Rule(rule), Some(_)) => rule.span,
+        let span = match (&item.result, declaration.script()) {
+            (ItemResult::Resource(spec), Some(_)) => spec.span,
+            (ItemResult::Rule(rule), Some(_)) => rule.span,
             _ => declaration.span,
         };
         let input =
@@ -172,7 +173,7 @@ impl Walk<'_> {
             place: self.place(span),
             role: used.map(|_| self.path(*frame)),
             used_at: used.map(|span| self.place(span)),
-            item: item.item.as_ref().map(one_line),
+            item: item.loop_value.as_ref().map(one_line),
             inputs: declaration.inputs().iter().map(input).collect::<BTreeMap<_, _>>(),
             fields,
         }
@@ -246,15 +247,15 @@ impl Walk<'_> {
                 add(format!("params.{param}"), place(&mut [&variable.default.form].into_iter()));
             }
         }
-        for Placed { declaration, frame, expanded, frames } in &self.placed {
+        for Placed { declaration, frame, expanded, inner_frames: frames } in &self.placed {
             if let Some(span) = declaration
                 .script()
                 .and_then(|script| script.mention_of(&Input::Variable(name.to_owned())))
             {
                 add(format!("role:{}", self.path(*frame)), Some(self.place(span)));
             }
-            let Body::Open(open) = &declaration.body else { continue };
-            let Some(place) = place(&mut open.forms()) else { continue };
+            let Body::Templated(templated) = &declaration.body else { continue };
+            let Some(place) = place(&mut templated.forms()) else { continue };
             let ids = expanded.items.iter().filter_map(|item| self.id_of(*frame, item));
             let uses = frames.iter().flatten().map(|frame| format!("role:{}", self.path(*frame)));
             ids.chain(uses).for_each(|who| add(who, Some(place.clone())));
@@ -266,7 +267,7 @@ impl Walk<'_> {
         let id = match target {
             Target::Resource(id) | Target::Output(id) => Some(id.clone()),
             Target::Rule(name) => Some(super::links::rule_id(name)),
-            Target::Role(..) | Target::Like(_) => None,
+            Target::Role(..) | Target::Matching(_) => None,
         };
         let is_meant = |declaration: &Declaration| match (target, &id) {
             (Target::Role(name, _), _) => {
@@ -303,7 +304,7 @@ impl Walk<'_> {
                 None if declaration.script().is_some() => {
                     "the program does not declare it in a preview of this host".to_owned()
                 }
-                None if expanded.is_partial => "`if` is false".to_owned(),
+                None if expanded.has_omitted_items => "`if` is false".to_owned(),
                 None if expanded.items.is_empty() => "`for_each` has no items".to_owned(),
                 None => "it has another name on this host".to_owned(),
             },

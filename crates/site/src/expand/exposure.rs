@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::declaration::{Body, Declaration, Open, field_of};
+use super::declaration::{Body, Declaration, TemplatedBody, field_of};
 use super::form::Form;
 use super::values::{Action, Change};
 use super::{Secret, Source};
@@ -34,16 +34,17 @@ impl<'s> Reach<'s> {
         }
     }
 
-    fn has(&self, form: &Form, (role, open): Place<'_>) -> bool {
+    fn has(&self, form: &Form, (role, templated): Place<'_>) -> bool {
         form.reads().into_iter().any(|Read { root, keys, .. }| {
             let is_named = |owner| keys.first().is_some_and(|it| self.names.contains(&(owner, it)));
             match root.as_str() {
                 "me" => keys.first().is_none_or(|it| it == "facts"),
                 "vars" => is_named(None),
                 "params" => is_named(Some(role)),
-                "item" => {
-                    open.iter().flat_map(|it| &it.for_each).any(|it| self.has(it, (role, None)))
-                }
+                "item" => templated
+                    .iter()
+                    .flat_map(|it| &it.for_each)
+                    .any(|it| self.has(it, (role, None))),
                 _ => false,
             }
         })
@@ -51,20 +52,22 @@ impl<'s> Reach<'s> {
 }
 
 /// The index of a role, and a declaration in it.
-pub(super) type Place<'s> = (usize, Option<&'s Open>);
+pub(super) type Place<'s> = (usize, Option<&'s TemplatedBody>);
 
 impl Source {
-    pub(super) fn open_declarations(&self) -> impl Iterator<Item = (usize, &Declaration, &Open)> {
+    pub(super) fn templated_declarations(
+        &self,
+    ) -> impl Iterator<Item = (usize, &Declaration, &TemplatedBody)> {
         self.roles.iter().enumerate().flat_map(|(at, role)| {
             role.declarations.iter().filter_map(move |declaration| match &declaration.body {
-                Body::Open(open) => Some((at, declaration, &**open)),
+                Body::Templated(templated) => Some((at, declaration, &**templated)),
                 Body::Fixed(_) | Body::Mcl(_) => None,
             })
         })
     }
 
     /// The warnings that need no host.
-    pub(super) fn exposures(&self) -> Vec<Diagnostic> {
+    pub(super) fn warnings_about_secrets_chosen_by_facts(&self) -> Vec<Diagnostic> {
         let facts = Reach::of(self);
         let mut found = Vec::new();
         let mut warn = |span, message: String| {
@@ -84,11 +87,11 @@ impl Source {
                 }
             }
         }
-        for (at, _, open) in self.open_declarations() {
-            let export = open.field("export").filter(|it| field_of(it, "seal").is_some());
+        for (at, _, templated) in self.templated_declarations() {
+            let export = templated.field("export").filter(|it| field_of(it, "seal").is_some());
             let Some(to) = export.and_then(|export| field_of(export, "to")) else { continue };
-            let mut deciding = [to].into_iter().chain(&open.test);
-            if let Some(form) = deciding.find(|form| facts.has(form, (at, Some(open)))) {
+            let mut deciding = [to].into_iter().chain(&templated.condition);
+            if let Some(form) = deciding.find(|form| facts.has(form, (at, Some(templated)))) {
                 warn(form.span, "a fact decides who gets this sealed export".to_owned());
             }
         }
@@ -125,7 +128,8 @@ impl Source {
             self.overrides.iter().flat_map(|it| &it.changes).filter_map(Change::definition);
         let values =
             self.variables.values().map(|it| &it.default).chain(changes).map(|it| &it.form);
-        let forms = values.chain(self.open_declarations().map(|(.., open)| &open.form));
+        let forms =
+            values.chain(self.templated_declarations().map(|(.., templated)| &templated.form));
         let mut found = Vec::new();
         for form in forms.take_while(|_| !names.is_empty()) {
             form.each_text(&mut |text| {

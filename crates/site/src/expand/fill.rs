@@ -11,15 +11,15 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::declaration::{Declaration, Open, What};
-use super::ends::successors;
+use super::declaration::{Declaration, DeclarationKind, TemplatedBody};
+use super::ends::links_to_successors;
 use super::evaluate::{Failure, Names, Taint};
-use super::expanded::{Expanded, Item, Made, one_line};
+use super::expanded::{Expanded, Item, ItemResult, one_line};
 use super::filler::{Context, Filler, TaintedField};
 use super::form::{Consumer, Field, Form, Shape, hash, node};
 use super::limits::{ITEM_BYTES, RULES_MAX};
 use super::links::{Link, Relation, Target};
-use super::loop_items::{LoopItem, items_of};
+use super::loop_items::{LoopItem, evaluate_loop_items};
 use super::resource::{bare_noop, build, read_resource, stand_in};
 use super::role::Role;
 use super::values::brief;
@@ -41,22 +41,22 @@ const FINDINGS_MAX: usize = 5;
 /// Expands a declaration whose `hosts` selects the host.
 pub(super) fn expand_declaration(
     declaration: &Declaration,
-    open: &Open,
+    body: &TemplatedBody,
     context: Context<'_>,
     work: &mut Work,
 ) -> Expanded {
     work.trail.clear();
     let mut expander = Expander {
         declaration,
-        open,
+        body,
         context,
         earlier_warnings: work.warnings.len(),
-        result: Expanded::default(),
+        expanded: Expanded::default(),
     };
 
-    match &open.for_each {
+    match &body.for_each {
         None => expander.expand_item(None, work),
-        Some(list) => match items_of(list, context.scope, work) {
+        Some(list) => match evaluate_loop_items(list, context.scope, work) {
             Ok(items) => expander.expand_loop(items, work),
             Err(error) => {
                 let failure = expander.failed_item(&error, context, work);
@@ -64,32 +64,32 @@ pub(super) fn expand_declaration(
             }
         },
     }
-    Expanded { trail: hash(&work.trail), ..expander.result }
+    Expanded { branch_hash: hash(&work.trail), ..expander.expanded }
 }
 
 /// Collects the results of the items of one declaration.
 struct Expander<'a> {
     declaration: &'a Declaration,
-    open: &'a Open,
+    body: &'a TemplatedBody,
     context: Context<'a>,
     /// How many of the warnings in [`Work`] were there before this declaration.
     earlier_warnings: usize,
-    result: Expanded,
+    expanded: Expanded,
 }
 
 impl Expander<'_> {
     fn expand_loop(&mut self, items: Vec<LoopItem>, work: &mut Work) {
         // These warnings are about the list itself. They leave room for a finding about an item.
         let warnings = work.warnings.drain(self.earlier_warnings..);
-        self.result.findings.extend(warnings.take(FINDINGS_MAX - 1));
+        self.expanded.findings.extend(warnings.take(FINDINGS_MAX - 1));
 
-        self.result.items.own.reserve_exact(items.len());
-        let is_rule = matches!(self.declaration.what, What::Rule(_));
+        self.expanded.items.own.reserve_exact(items.len());
+        let is_rule = matches!(self.declaration.kind, DeclarationKind::Rule(_));
         for item in items {
             self.expand_item(Some(item), work);
 
             // The walk and the assembly report these limits.
-            let has_too_many_rules = is_rule && self.result.items.len() > RULES_MAX;
+            let has_too_many_rules = is_rule && self.expanded.items.len() > RULES_MAX;
             if work.is_spent() || has_too_many_rules {
                 break;
             }
@@ -105,31 +105,32 @@ impl Expander<'_> {
         }
 
         let mut filler = Filler::new(context, work);
-        let made = filler.fill_declaration(self.declaration, self.open);
+        let result = filler.fill_declaration(self.declaration, self.body);
         let Filler { mut sink, links, taint, tainted_fields, .. } = filler;
         for warning in work.warnings.drain(self.earlier_warnings..) {
             sink.add(warning);
         }
 
-        if let Some(owner) = made.as_ref().and_then(Made::resource_id) {
+        if let Some(owner) = result.as_ref().and_then(ItemResult::resource_id) {
             let inputs = tainted_fields.into_iter().map(|field| field.into_input(owner));
-            self.result.field_inputs.extend(inputs);
+            self.expanded.field_inputs.extend(inputs);
         }
-        self.result.secrets.extend(taint.secrets);
+        self.expanded.secrets.extend(taint.secrets);
 
         let first_error = sink.found.iter().find(|finding| finding.is_error());
-        let item = match (made, first_error) {
-            (Some(made), _) => Some(Item { made, links, item: None }),
+        let item = match (result, first_error) {
+            (Some(result), _) => Some(Item { result, links, loop_value: None }),
             (None, Some(error)) => Some(self.failed_item(error, context, work)),
             (None, None) => None,
         };
         self.keep_findings(sink.found, loop_item.as_ref());
 
         match item {
-            Some(item) => {
-                self.result.items.push(Item { item: loop_item.map(LoopItem::into_shown), ..item })
-            }
-            None => self.result.is_partial = true,
+            Some(item) => self
+                .expanded
+                .items
+                .push(Item { loop_value: loop_item.map(LoopItem::into_shown), ..item }),
+            None => self.expanded.has_omitted_items = true,
         }
         work.keep(ITEM_BYTES);
     }
@@ -137,17 +138,17 @@ impl Expander<'_> {
     /// Keeps a few findings of an item, and at most one for each place. If the first error of the
     /// declaration is among them, it is always kept, because it marks the whole result as failed.
     fn keep_findings(&mut self, findings: Vec<Diagnostic>, loop_item: Option<&LoopItem>) {
-        let room = FINDINGS_MAX.saturating_sub(self.result.findings.len()).max(1);
+        let room = FINDINGS_MAX.saturating_sub(self.expanded.findings.len()).max(1);
         for mut finding in findings.into_iter().take(room) {
-            if let (Some(item), Some(list)) = (loop_item, &self.open.for_each) {
+            if let (Some(item), Some(list)) = (loop_item, &self.body.for_each) {
                 finding.related.push((list.span, format!("for the item {}", brief(item.shown()))));
             }
 
-            let kept = &self.result.findings;
+            let kept = &self.expanded.findings;
             let is_new_place = !kept.iter().any(|other| other.span == finding.span);
-            let is_first_error = finding.is_error() && self.result.error().is_none();
+            let is_first_error = finding.is_error() && self.expanded.error().is_none();
             if is_first_error || (is_new_place && kept.len() < FINDINGS_MAX) {
-                self.result.findings.push(finding);
+                self.expanded.findings.push(finding);
             }
         }
     }
@@ -160,38 +161,44 @@ impl Expander<'_> {
         let mut spec = bare_noop(sources.place(span), span);
         stand_in(&mut spec, Some(&one_line(error, sources)), false);
 
-        let links = successors(self.open, context.scope, work);
-        Item { links, ..Item::new(Made::Failure(spec)) }
+        let links = links_to_successors(self.body, context.scope, work);
+        Item { links, ..Item::new(ItemResult::Failure(spec)) }
     }
 }
 
 impl Filler<'_> {
     /// Fills a declaration for one item. Returns `None` if `if` leaves the item out, or if an error
     /// leaves no usable result.
-    fn fill_declaration(&mut self, declaration: &Declaration, open: &Open) -> Option<Made> {
-        if let Some(condition) = &open.test {
+    fn fill_declaration(
+        &mut self,
+        declaration: &Declaration,
+        body: &TemplatedBody,
+    ) -> Option<ItemResult> {
+        if let Some(condition) = &body.condition {
             let holds = self.context.scope.holds(condition, self.work);
             if self.ok_or_report(holds) != Some(true) {
                 return None;
             }
         }
 
-        for (relation, form) in &open.links {
+        for (relation, form) in &body.links {
             self.fill_links(*relation, form);
         }
         let links_are_valid = self.sink.errors == 0;
 
-        let made = match declaration.what {
-            What::Resource(kind) => self.fill_resource(kind, open).map(Made::Resource),
-            What::Edge => self.fill_edge(open).map(Made::Edge),
-            What::Rule(position) => {
-                self.fill_rule(position, open).map(|rule| Made::Rule(Arc::new(rule)))
+        let result = match declaration.kind {
+            DeclarationKind::Resource(kind) => {
+                self.fill_resource(kind, body).map(ItemResult::Resource)
             }
-            What::Use(role) => self.fill_use(&self.context.source.roles[role], open),
-            What::Refresh => Some(Made::Refresh),
-            What::Mcl => None,
-            What::Assertion => {
-                let checked = assertions::check(open, self.context.scope, self.work);
+            DeclarationKind::Edge => self.fill_edge(body).map(ItemResult::Edge),
+            DeclarationKind::Rule(position) => {
+                self.fill_rule(position, body).map(|rule| ItemResult::Rule(Arc::new(rule)))
+            }
+            DeclarationKind::Use(role) => self.fill_use(&self.context.source.roles[role], body),
+            DeclarationKind::Refresh => Some(ItemResult::Refresh),
+            DeclarationKind::Mcl => None,
+            DeclarationKind::Assertion => {
+                let checked = assertions::check(body, self.context.scope, self.work);
                 self.ok_or_report(checked);
                 None
             }
@@ -205,8 +212,8 @@ impl Filler<'_> {
 
         // A resource with an error in a field is already a stand-in under its real name. It can
         // keep its place in the order, as long as its links are known.
-        let survives_error = links_are_valid && matches!(made, Some(Made::Resource(_)));
-        if self.sink.errors == 0 || survives_error { made } else { None }
+        let survives_error = links_are_valid && matches!(result, Some(ItemResult::Resource(_)));
+        if self.sink.errors == 0 || survives_error { result } else { None }
     }
 
     /// Evaluates the value of `after`, `before` or `notify`. Each template can give several links.
@@ -233,8 +240,8 @@ impl Filler<'_> {
     }
 
     /// Fills, reads and builds a resource. Returns `None` only if it has no name.
-    fn fill_resource(&mut self, kind: &'static Kind, open: &Open) -> Option<ResourceSpec> {
-        let filled = self.fill_form(&open.form)?;
+    fn fill_resource(&mut self, kind: &'static Kind, body: &TemplatedBody) -> Option<ResourceSpec> {
+        let filled = self.fill_form(&body.form)?;
         // A field whose template has failed is missing, which would cause further errors. So the
         // findings of the next steps count only if all templates have succeeded.
         let template_failed = self.sink.errors > 0;
@@ -242,7 +249,7 @@ impl Filler<'_> {
         let mut read_findings = Findings::expanded();
         let read = read_resource(kind, &filled, &mut read_findings);
         if !template_failed {
-            self.add_field_findings(read_findings.found, open);
+            self.add_field_findings(read_findings.found, body);
         }
         let (mut spec, has_invalid_field) = read?;
 
@@ -256,7 +263,7 @@ impl Filler<'_> {
         let is_damaged = has_invalid_field || template_failed;
         let build_findings = build(kind, &mut spec, is_damaged, (&*source.files, &role.folder));
         if !template_failed {
-            self.add_field_findings(build_findings, open);
+            self.add_field_findings(build_findings, body);
         }
 
         self.seal_private_fields(kind, &mut spec);
@@ -288,8 +295,8 @@ impl Filler<'_> {
         }
     }
 
-    fn fill_edge(&mut self, open: &Open) -> Option<EdgeSpec> {
-        let filled = self.fill_form(&open.form)?;
+    fn fill_edge(&mut self, body: &TemplatedBody) -> Option<EdgeSpec> {
+        let filled = self.fill_form(&body.form)?;
         if self.sink.errors > 0 {
             return None;
         }
@@ -303,19 +310,19 @@ impl Filler<'_> {
 
     /// Fills the collect rule at this position in its file. The templates that read exports stay in
     /// the rule, together with the values of the site that they need.
-    fn fill_rule(&mut self, position: usize, open: &Open) -> Option<FullRule> {
-        let filled = self.fill_form(&open.form)?;
+    fn fill_rule(&mut self, position: usize, body: &TemplatedBody) -> Option<FullRule> {
+        let filled = self.fill_form(&body.form)?;
         if self.sink.errors > 0 {
             return None;
         }
 
         let mut read_findings = Findings::expanded();
         let read = rule::read(builtin::all(), position, &filled, &mut read_findings);
-        self.add_field_findings(read_findings.found, open);
+        self.add_field_findings(read_findings.found, body);
         let mut rule = read?;
 
         // In a site, a rule that gathers claims its exports only with an explicit `final`.
-        if rule.gather.is_some() && open.field("final").is_none() {
+        if rule.gather.is_some() && body.field("final").is_none() {
             rule.last = false;
         }
 
@@ -334,24 +341,24 @@ impl Filler<'_> {
     }
 
     /// Fills the name and the parameters of the use of a role. The walk then visits the role.
-    fn fill_use(&mut self, role: &Role, open: &Open) -> Option<Made> {
-        let name = self.fill_use_name(role, open)?;
+    fn fill_use(&mut self, role: &Role, body: &TemplatedBody) -> Option<ItemResult> {
+        let name = self.fill_use_name(role, body)?;
 
         // A class of Puppet has no declarations to visit, so its content is expanded here.
         if let Some(class) = &role.class {
             let Context { source, scope, .. } = self.context;
-            let content = classes::expand(class, open, (source, scope), self.work);
-            let class_content = Some(Arc::new(self.ok_or_report(content)?));
-            return Some(Made::Use { name, params: Box::default(), class_content });
+            let content = classes::expand(class, body, (source, scope), self.work);
+            let puppet_resources = Some(Arc::new(self.ok_or_report(content)?));
+            return Some(ItemResult::Use { name, params: Box::default(), puppet_resources });
         }
 
-        let params = Box::new(self.fill_params(role, &name, open));
-        Some(Made::Use { name, params, class_content: None })
+        let params = Box::new(self.fill_params(role, &name, body));
+        Some(ItemResult::Use { name, params, puppet_resources: None })
     }
 
     /// The name of a use, which defaults to the name of its role.
-    fn fill_use_name(&mut self, role: &Role, open: &Open) -> Option<String> {
-        let Some(form) = open.field("name") else { return Some(role.name.clone()) };
+    fn fill_use_name(&mut self, role: &Role, body: &TemplatedBody) -> Option<String> {
+        let Some(form) = body.field("name") else { return Some(role.name.clone()) };
         let evaluated = self.context.scope.value(form, self.work);
         let (name, _) = self.ok_or_report(evaluated)?;
         match name {
@@ -367,16 +374,16 @@ impl Filler<'_> {
     }
 
     /// The parameters that a use gives to its role, including its own name.
-    fn fill_params(&mut self, role: &Role, name: &str, open: &Open) -> Names {
+    fn fill_params(&mut self, role: &Role, name: &str, body: &TemplatedBody) -> Names {
         let scope = self.context.scope;
         let mut params = Names::default();
-        if scope.dialect == Dialect::Site3 && open.field("name").is_none() {
+        if scope.dialect == Dialect::Site3 && body.field("name").is_none() {
             // The name of the role is only a default.
             params.overruled.push("name".to_owned());
         }
         params.set("name", Ok((Some(Arc::new(Value::Str(name.to_owned()))), Taint::default())));
 
-        let Some(Form { shape: Shape::Map(given), .. }) = open.field("params") else {
+        let Some(Form { shape: Shape::Map(given), .. }) = body.field("params") else {
             return params;
         };
         for Field { key, form, .. } in given {

@@ -7,7 +7,7 @@
 use std::rc::Rc;
 
 use super::Source;
-use super::declaration::Open;
+use super::declaration::TemplatedBody;
 use super::evaluate::{Failure, Scope, Taint};
 use super::expanded::FieldInput;
 use super::form::{
@@ -192,12 +192,12 @@ impl<'a> Filler<'a> {
     pub(super) fn add_field_findings(
         &mut self,
         findings: impl IntoIterator<Item = Diagnostic>,
-        open: &Open,
+        templated: &TemplatedBody,
     ) {
         for finding in findings {
             let is_subject = |tainted: &&TaintedField| {
                 tainted.span == finding.span
-                    || open.field(tainted.field).is_some_and(|form| form.span == finding.span)
+                    || templated.field(tainted.field).is_some_and(|form| form.span == finding.span)
             };
             match self.tainted_fields.iter().find(is_subject) {
                 None => self.sink.add(finding),

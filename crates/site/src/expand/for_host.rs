@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::expanded::Made;
+use super::expanded::ItemResult;
 use super::form::hash;
 use super::links::rule_id;
 use super::memo::Memo;
@@ -17,15 +17,15 @@ impl Source {
     /// Expands the site for one host.
     pub fn for_host(&self, host: Host<'_>, memo: &mut Memo) -> Expansion {
         let mut expansion = self.expand_once(host, memo);
-        memo.forget_inherited();
+        memo.drop_results_of_previous_site();
 
         if host.private.is_some() {
             // The new result of an mcl role can break the whole program, as with a cycle. The host
             // then rejects that result, and tries again.
-            while expansion.program.is_none() && memo.mcl.reject(&expansion.findings) {
+            while expansion.program.is_none() && memo.mcl.reject_new_results(&expansion.findings) {
                 expansion = self.expand_once(host, memo);
             }
-            memo.mcl.settle(expansion.program.is_some());
+            memo.mcl.finish_expansion(expansion.program.is_some());
         }
         expansion
     }
@@ -35,7 +35,7 @@ impl Source {
             Ok(walk) => walk,
             Err(error) => return Expansion { findings: vec![error], ..Expansion::default() },
         };
-        memo.roles = walk.outer_roles();
+        memo.roles = walk.top_level_roles();
         memo.groups = walk.values.groups.iter().map(|group| (*group).to_owned()).collect();
 
         let failures = assertions::failures(&walk);
@@ -87,15 +87,17 @@ impl Source {
             let changes = variables.filter_map(|name| walk.values.changes.get(name.as_str()));
             let changes: Vec<usize> =
                 changes.flatten().map(|applied| applied.change.span.start).collect();
-            let signature = hash(&(declaration.span.start, expanded.trail, changes));
+            let signature = hash(&(declaration.span.start, expanded.branch_hash, changes));
 
-            signatures.extend(expanded.items.iter().filter_map(|item| match &item.made {
+            signatures.extend(expanded.items.iter().filter_map(|item| match &item.result {
                 // A whole mcl program is one declaration, so the place of the resource counts too.
-                Made::Resource(spec) if declaration.script().is_some() => {
+                ItemResult::Resource(spec) if declaration.script().is_some() => {
                     Some((spec.id.clone(), hash(&(signature, spec.span.start))))
                 }
-                Made::Resource(spec) => Some((walk.qualified(*frame, &spec.id), signature)),
-                Made::Rule(rule) => Some((rule.gather.as_ref()?.id.clone(), signature)),
+                ItemResult::Resource(spec) => {
+                    Some((walk.qualified_id(*frame, &spec.id), signature))
+                }
+                ItemResult::Rule(rule) => Some((rule.gather.as_ref()?.id.clone(), signature)),
                 _ => None,
             }));
         }
@@ -117,7 +119,7 @@ fn host_warnings(walk: &Walk<'_>) -> Vec<Diagnostic> {
 
     let site = &walk.source.roles[0];
     let first_use = site.declarations.iter().find(|declaration| declaration.role().is_some());
-    let has_role = walk.placed.iter().any(|placed| !placed.frames.is_empty());
+    let has_role = walk.placed.iter().any(|placed| !placed.inner_frames.is_empty());
     if let Some(first_use) = first_use
         && !has_role
     {
@@ -136,11 +138,11 @@ fn add_secret_holders(walk: &Walk<'_>, holders: &mut SecretHolders) {
         let holds_secret =
             |id: &ResourceId| expanded.holders.as_ref().is_none_or(|ids| ids.contains(id));
         for item in expanded.items.iter() {
-            match &item.made {
-                Made::Resource(spec) if holds_secret(&spec.id) => {
+            match &item.result {
+                ItemResult::Resource(spec) if holds_secret(&spec.id) => {
                     holders.resources.insert(spec.id.clone());
                 }
-                Made::Rule(rule) => holders.has_rule |= holds_secret(&rule_id(&rule.id)),
+                ItemResult::Rule(rule) => holders.has_rule |= holds_secret(&rule_id(&rule.id)),
                 _ => {}
             }
         }

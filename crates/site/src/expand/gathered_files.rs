@@ -15,7 +15,7 @@ use quorate_template::FullRule;
 /// The kinds that write a file, or a part of one.
 const WRITERS: [&str; 3] = ["file", "line", "setting"];
 
-pub(super) fn check(program: &Program, sink: &mut Findings) {
+pub(super) fn check_single_writer(program: &Program, sink: &mut Findings) {
     let mut files: HashMap<String, &FullRule> = HashMap::new();
     let mut edits = Vec::new();
     for rule in program.full_rules().filter(|rule| rule.list_of.is_none()) {

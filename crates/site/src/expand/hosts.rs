@@ -34,7 +34,7 @@ pub(super) struct Selector {
 impl Selector {
     /// Whether the host is selected. `groups` are the groups of the host, and the terms in
     /// `assumed` count as matches.
-    pub(super) fn has(&self, me: &ThisHost, groups: &[&str], assumed: &[String]) -> bool {
+    pub(super) fn selects(&self, me: &ThisHost, groups: &[&str], assumed: &[String]) -> bool {
         if assumed.contains(&self.shown) {
             return true;
         }
@@ -76,7 +76,8 @@ impl Source {
     pub fn unmatched_selectors(&self, hosts: &[ThisHost], assumed: &[String]) -> Vec<(&str, Span)> {
         let hosts: Vec<_> =
             hosts.iter().map(|me| (me, groups_of(&self.groups, me, assumed))).collect();
-        let selects = |it: &Selector| hosts.iter().any(|(me, groups)| it.has(me, groups, assumed));
+        let selects =
+            |it: &Selector| hosts.iter().any(|(me, groups)| it.selects(me, groups, assumed));
         self.all_selectors()
             .filter(|it| !selects(it))
             .map(|it| (it.shown.as_str(), it.span))

@@ -33,7 +33,7 @@ pub(super) enum Target {
     /// All uses of a role, or those with this name.
     Role(String, Option<String>),
     /// All resources that a template without a result could have named.
-    Like(Pattern),
+    Matching(Pattern),
 }
 
 impl Target {
@@ -44,7 +44,7 @@ impl Target {
         }
         let (kind, start) = start.split_once('[')?;
         let ends = [start, end.strip_suffix(']')?].map(str::to_owned);
-        Some(Target::Like(Pattern::Open(kind.to_owned(), ends)))
+        Some(Target::Matching(Pattern::Open(kind.to_owned(), ends)))
     }
 
     pub(super) fn parse(value: &Value, span: Span) -> Result<Self, Diagnostic> {

@@ -30,7 +30,7 @@ impl<'s> Search<'s> {
         usage: Use,
         depth: usize,
     ) -> bool {
-        let (role, open) = place;
+        let (role, templated) = place;
         let has = |name, keys| {
             let mut all = self.definitions.get(&name).into_iter().flatten();
             all.any(|(form, place)| self.has(form, keys, *place, usage, depth))
@@ -40,7 +40,7 @@ impl<'s> Search<'s> {
             [Some("vars"), Some(name), keys @ ..] => has((None, name), keys),
             [Some("params"), Some(name), keys @ ..] => has((Some(role), name), keys),
             [Some("item"), keys @ ..]
-                if let Some(list) = open.and_then(|it| it.for_each.as_ref()) =>
+                if let Some(list) = templated.and_then(|it| it.for_each.as_ref()) =>
             {
                 let mut all = [keys].into_iter().chain(keys.strip_prefix(&[Some("value")]));
                 all.any(|keys| {
@@ -97,10 +97,12 @@ impl Source {
                 defaults.map(|(name, it)| ((Some(at), &**name), &it.default.form, (at, None))),
             );
         }
-        for (at, declaration, open) in self.open_declarations() {
-            if let Some(Shape::Map(given)) = open.field("params").map(|params| &params.shape) {
+        for (at, declaration, templated) in self.templated_declarations() {
+            if let Some(Shape::Map(given)) = templated.field("params").map(|params| &params.shape) {
                 let role = declaration.role();
-                all.extend(given.iter().map(|it| ((role, &*it.key), &it.form, (at, Some(open)))));
+                all.extend(
+                    given.iter().map(|it| ((role, &*it.key), &it.form, (at, Some(templated)))),
+                );
             }
         }
         all
@@ -113,9 +115,10 @@ impl Source {
         }
         let values = search.definitions.values().flatten().copied();
         let tests = self.overrides.iter().flat_map(|it| &it.test).map(|test| (test, (0, None)));
-        let declared = self.open_declarations();
-        let declared =
-            declared.flat_map(|(at, _, open)| open.forms().map(move |it| (it, (at, Some(open)))));
+        let declared = self.templated_declarations();
+        let declared = declared.flat_map(|(at, _, templated)| {
+            templated.forms().map(move |it| (it, (at, Some(templated))))
+        });
         let mut all = BTreeMap::new();
         for (form, place) in values.chain(tests).chain(declared) {
             form.each_text(&mut |text| {

@@ -34,7 +34,7 @@ impl LoopItem {
     }
 }
 
-pub(super) fn items_of(
+pub(super) fn evaluate_loop_items(
     list: &Form,
     scope: Scope<'_>,
     work: &mut Work,

@@ -5,15 +5,15 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use super::assemble::assemble_program;
-use super::declaration::{Declaration, What};
+use super::declaration::{Declaration, DeclarationKind};
 use super::evaluate::Input;
-use super::expanded::{Expanded, Item, Made, one_line};
+use super::expanded::{Expanded, Item, ItemResult, one_line};
 use super::filler::Context;
 use super::patch::Assembled;
 use super::placed::Walk;
 use super::role::Role;
 use super::{Expansion, Host, undo_policy};
-use crate::yaml::program::checks::Passed;
+use crate::yaml::program::checks::CheckedProgram;
 use quorate_base::spec::UndoPolicy;
 use quorate_engine::graph::{PackageOrder, ResourceSpec};
 
@@ -28,7 +28,7 @@ pub struct Memo {
     last: Option<Assembled>,
     /// Counts the programs.
     pub version: u64,
-    passed: Option<Passed>,
+    last_checked: Option<CheckedProgram>,
     /// What the last expansion says about undoing.
     pub undo: Arc<UndoPolicy>,
     /// The packages that the last expansion has above its commands and accounts.
@@ -62,7 +62,7 @@ impl Memo {
     }
 
     /// Drops the results that [`Memo::inherit`] has copied.
-    pub(super) fn forget_inherited(&mut self) {
+    pub(super) fn drop_results_of_previous_site(&mut self) {
         self.inherited.clear();
     }
 
@@ -93,11 +93,11 @@ impl Memo {
         self.version += 1;
         // A preview keeps the programs of all hosts, so it has none to update.
         let last = self.last.take().filter(|_| host.private.is_some());
-        let patched = last.and_then(|last| last.patch(walk, self.passed.as_mut()?));
+        let patched = last.and_then(|last| last.patch(walk, self.last_checked.as_mut()?));
         let assembled = patched.unwrap_or_else(|| {
             self.undo = Arc::new(undo_policy::policy(walk));
             self.package_order = Arc::new(walk.package_order());
-            Assembled::new(walk, assemble_program(walk, &mut self.passed))
+            Assembled::new(walk, assemble_program(walk, &mut self.last_checked))
         });
         self.last.insert(assembled).expansion.clone()
     }
@@ -158,12 +158,19 @@ impl CacheSlot<'_> {
         let (result, good) = if let Some(error) = fresh.error()
             && let Some(good) = last_good
         {
-            let kept = Some(one_line(error, context.scope.sources));
+            let fallback_error = Some(one_line(error, context.scope.sources));
             let items = good.items.clone();
-            (Arc::new(Expanded { items, is_partial: good.is_partial, kept, ..fresh }), Some(good))
+            (
+                Arc::new(Expanded {
+                    items,
+                    has_omitted_items: good.has_omitted_items,
+                    fallback_error,
+                    ..fresh
+                }),
+                Some(good),
+            )
         } else {
-            let waits =
-                |item: &Item| matches!(&item.made, Made::Resource(spec) if spec.is_stand_in());
+            let waits = |item: &Item| matches!(&item.result, ItemResult::Resource(spec) if spec.is_stand_in());
             let is_good = fresh.error().is_none() && !fresh.items.iter().any(waits);
             let fresh = Arc::new(fresh);
             (fresh.clone(), (is_good && !context.is_preview).then_some(fresh))
@@ -188,9 +195,9 @@ impl Entry {
     /// Whether the result depends only on its declaration and its inputs, and not on the files or
     /// the other roles of one version of the site.
     fn outlasts_site(&self, declaration: &Declaration) -> bool {
-        let What::Resource(kind) = declaration.what else { return false };
-        let needs_no_file = |item: &Item| match &item.made {
-            Made::Resource(ResourceSpec { fields, .. }) => {
+        let DeclarationKind::Resource(kind) = declaration.kind else { return false };
+        let needs_no_file = |item: &Item| match &item.result {
+            ItemResult::Resource(ResourceSpec { fields, .. }) => {
                 !kind.inputs(fields).iter().any(|field| fields.contains_key(field))
             }
             _ => false,

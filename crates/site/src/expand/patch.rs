@@ -5,11 +5,11 @@ use std::collections::HashMap;
 use std::iter::zip;
 use std::sync::Arc;
 
-use super::expanded::{Expanded, Made};
+use super::expanded::{Expanded, ItemResult};
 use super::placed::Walk;
 use super::resource::is_hidden;
 use super::{Expansion, OUTPUT};
-use crate::yaml::program::checks::Passed;
+use crate::yaml::program::checks::CheckedProgram;
 use quorate_base::ident::ResourceId;
 use quorate_engine::graph::{Program, ResourceSpec};
 use quorate_kinds::builtin;
@@ -44,9 +44,13 @@ impl Assembled {
     }
 
     /// Returns `None` if the program must be assembled again.
-    pub(super) fn patch(mut self, walk: &Walk<'_>, passed: &mut Passed) -> Option<Self> {
+    pub(super) fn patch(
+        mut self,
+        walk: &Walk<'_>,
+        last_checked: &mut CheckedProgram,
+    ) -> Option<Self> {
         let current = self.expansion.program.take()?;
-        let edited = self.edited_resources(walk, passed)?;
+        let edited = self.edited_resources(walk, last_checked)?;
         // The placeholder of a hidden export changes with it.
         for hidden in edited.iter().filter(|spec| is_hidden(spec)) {
             let placeholder = hidden.placeholder_id();
@@ -69,7 +73,7 @@ impl Assembled {
             Arc::make_mut(&mut program).resources[*index] = spec.clone();
         }
 
-        passed.program = program.clone();
+        last_checked.program = program.clone();
         Some(Assembled {
             positions: self.positions,
             previous: Some(PreviousProgram { program: current, outdated: indexes }),
@@ -81,7 +85,7 @@ impl Assembled {
     fn edited_resources<'w>(
         &self,
         walk: &'w Walk<'_>,
-        passed: &Passed,
+        last_checked: &CheckedProgram,
     ) -> Option<Vec<&'w ResourceSpec>> {
         if self.results.len() != walk.placed.len() {
             return None;
@@ -96,10 +100,12 @@ impl Assembled {
                 return None;
             }
             for (old, new) in zip(&old.items.own, &new.items.own) {
-                match (&old.made, &new.made) {
-                    (Made::Edge(old), Made::Edge(new)) if old == new => {}
-                    (Made::Resource(old), Made::Resource(new)) if old == new => {}
-                    (Made::Resource(old), Made::Resource(new)) if can_replace(old, new, passed) => {
+                match (&old.result, &new.result) {
+                    (ItemResult::Edge(old), ItemResult::Edge(new)) if old == new => {}
+                    (ItemResult::Resource(old), ItemResult::Resource(new)) if old == new => {}
+                    (ItemResult::Resource(old), ItemResult::Resource(new))
+                        if can_replace(old, new, last_checked) =>
+                    {
                         edited.push(new);
                     }
                     _ => return None,
@@ -113,26 +119,26 @@ impl Assembled {
 /// Whether a result adds nothing to an expansion but its items.
 fn is_plain(result: &Expanded) -> bool {
     result.findings.is_empty()
-        && result.kept.is_none()
-        && !result.is_partial
+        && result.fallback_error.is_none()
+        && !result.has_omitted_items
         && !result.items.is_empty()
         && result.items.own.iter().all(|item| item.links.is_empty())
 }
 
-fn can_replace(old: &ResourceSpec, new: &ResourceSpec, passed: &Passed) -> bool {
+fn can_replace(old: &ResourceSpec, new: &ResourceSpec, last_checked: &CheckedProgram) -> bool {
     // The assembler rewrites the names of outputs and senders.
     let keeps_names = new.id.kind() != OUTPUT && new.receives.is_empty();
     keeps_names
         && old.span == new.span
         && !old.is_stand_in()
         && !new.is_stand_in()
-        && passed.is_alike(builtin::all(), old, new)
+        && last_checked.is_alike(builtin::all(), old, new)
 }
 
 fn positions(results: &[Arc<Expanded>], program: &Program) -> HashMap<ResourceId, usize> {
     let mut declarations: HashMap<&ResourceId, usize> = HashMap::new();
     for item in results.iter().flat_map(|result| result.items.iter()) {
-        if let Made::Resource(spec) | Made::Failure(spec) = &item.made {
+        if let ItemResult::Resource(spec) | ItemResult::Failure(spec) = &item.result {
             *declarations.entry(&spec.id).or_default() += 1;
         }
     }

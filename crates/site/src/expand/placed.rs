@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::declaration::Declaration;
 use super::evaluate::{Names, Scope};
-use super::expanded::{Expanded, Made};
+use super::expanded::{Expanded, ItemResult};
 use super::values::HostValues;
 use super::{OUTPUT, Source};
 use quorate_base::diag::Diagnostic;
@@ -27,7 +27,7 @@ impl Walk<'_> {
 
     /// The roles that the site uses directly. The name of a use is left out, because a template
     /// can put a secret into it.
-    pub(super) fn outer_roles(&self) -> Vec<String> {
+    pub(super) fn top_level_roles(&self) -> Vec<String> {
         let mut names = Vec::new();
         let mut seen = BTreeSet::new();
         for frame in &self.frames {
@@ -47,7 +47,7 @@ impl Walk<'_> {
     }
 
     /// The ID of a resource in the graph. The name of an output starts with its role.
-    pub(super) fn qualified(&self, frame: usize, id: &ResourceId) -> ResourceId {
+    pub(super) fn qualified_id(&self, frame: usize, id: &ResourceId) -> ResourceId {
         let outputs = &self.source.roles[self.frames[frame].role].outputs;
         if frame > 0 && id.kind() == OUTPUT && outputs.contains(id.name()) {
             return ResourceId::new(OUTPUT, format!("{}/{}", self.output_prefix(frame), id.name()));
@@ -80,7 +80,7 @@ impl Walk<'_> {
         for placed in self.placed.iter().filter(|placed| placed.declaration.script().is_none()) {
             let written = files.entry(placed.frame).or_default();
             for item in placed.expanded.items.iter() {
-                if let Made::Resource(spec) = &item.made {
+                if let ItemResult::Resource(spec) = &item.result {
                     written.push(&spec.id);
                 }
             }
@@ -91,7 +91,11 @@ impl Walk<'_> {
 }
 
 /// Adds the places at which the roles around a finding are used.
-pub(super) fn with_uses(walk: &Walk<'_>, mut frame: usize, mut found: Diagnostic) -> Diagnostic {
+pub(super) fn with_role_backtrace(
+    walk: &Walk<'_>,
+    mut frame: usize,
+    mut found: Diagnostic,
+) -> Diagnostic {
     while let Some(Parent { frame: outer, placed }) = walk.frames[frame].parent {
         let label = format!("role {} is used here", walk.path(frame));
         found.related.push((walk.placed[placed].declaration.span, label));
@@ -126,7 +130,7 @@ pub(super) struct Placed<'s> {
     pub(super) frame: usize,
     pub(super) expanded: Arc<Expanded>,
     /// For the use of a role, the frame of each item.
-    pub(super) frames: Vec<Option<usize>>,
+    pub(super) inner_frames: Vec<Option<usize>>,
 }
 
 /// All declarations of a host.
@@ -138,5 +142,5 @@ pub(super) struct Walk<'s> {
     /// The declarations that `hosts` has left out, each with its frame.
     pub(super) skipped: Vec<(&'s Declaration, usize)>,
     pub(super) work: Work,
-    pub(super) items: usize,
+    pub(super) item_count: usize,
 }

@@ -33,7 +33,7 @@ impl Source {
     /// file among `files`.
     pub fn read(name: &str, text: String, files: Arc<dyn Files>, roles: Roles) -> Reading {
         let mut reader = Reader::new(&*files);
-        reader.reads_sources = roles != Roles::Used;
+        reader.checks_copied_files = roles != Roles::Used;
 
         let header = reader.read_graph_file(name, text, roles);
         reader.finish(header, files.clone())
@@ -67,19 +67,19 @@ impl Reader<'_> {
         self.check_keys(entries, "", &known_keys, habits::for_site_key);
 
         // Declarations refer to the groups and the variables, so these settings precede them.
-        self.site_undo(entries);
+        self.read_undo_settings(entries);
         let name = self.read_graph_name(entries, root.span);
         if let Some(groups) = find(entries, "groups") {
             self.read_groups(groups);
         }
-        self.site_puppet(entries);
-        let (variables, mut overrides) = self.site_variables(entries)?;
+        self.read_puppet_settings(entries);
+        let (variables, mut overrides) = self.read_variables_and_overrides(entries)?;
 
         // Reading the declarations also compiles each role that they use. A role from the last
         // deploy can be reused only if the language, the variables and the groups are the same.
-        self.compare_outline();
+        self.discard_cached_roles_if_outdated();
         self.roles[0] = Arc::new(self.read_declarations(Role::default(), entries));
-        self.node_blocks(language.span);
+        self.add_puppet_node_blocks(language.span);
 
         // The templates decide which secrets are maps. The agent reads no unused role, so this
         // must be settled before any such role is read.
@@ -201,9 +201,9 @@ fn check_whole_site(site: &mut Source, sink: &mut Findings) {
         sink.add(warning.clone());
     }
 
-    site.check_read_mistakes(sink);
-    site.check_ends(sink);
-    for exposure in site.exposures() {
+    site.check_referenced_values(sink);
+    site.check_link_targets(sink);
+    for exposure in site.warnings_about_secrets_chosen_by_facts() {
         sink.add(exposure);
     }
 }

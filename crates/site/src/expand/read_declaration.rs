@@ -10,9 +10,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::OUTPUT;
 use super::declaration::{
-    Body, Declaration, Open, What, field_of, is_common, own, purpose_in, structure,
+    Body, Declaration, DeclarationKind, TemplatedBody, field_of, is_common, own, purpose_in,
+    structure,
 };
-use super::expanded::{Expanded, Item, Made};
+use super::expanded::{Expanded, Item, ItemResult};
 use super::form::{
     Consumer, Field, Form, Purpose, Shape, Usage, entry, has_templates, node, scalar,
 };
@@ -56,7 +57,7 @@ impl Reader<'_> {
     /// Compiles the keys that every declaration has. `body` compiles the others.
     pub(super) fn declaration(
         &mut self,
-        what: What,
+        what: DeclarationKind,
         span: Span,
         entries: &[Entry],
         body: impl FnOnce(&mut Self) -> Form,
@@ -77,7 +78,7 @@ impl Reader<'_> {
             ("notify", Relation::Notify),
         ];
         // The `notify` of an edge is a switch.
-        let relations = relations.into_iter().filter(|_| !matches!(what, What::Edge));
+        let relations = relations.into_iter().filter(|_| !matches!(what, DeclarationKind::Edge));
         let links = relations.filter_map(|(key, relation)| {
             Some((relation, self.form(find(entries, key)?, &structure(key))))
         });
@@ -85,13 +86,13 @@ impl Reader<'_> {
         let form = body(self);
         self.frame.has_item = false;
 
-        let body = open(for_each, test, links, form);
-        if let (Body::Open(open), What::Resource(_)) = (&body, what)
+        let body = templated_body(for_each, test, links, form);
+        if let (Body::Templated(templated), DeclarationKind::Resource(_)) = (&body, what)
             && self.sink.mark() == before
         {
-            self.check_loop(open);
+            self.check_loop(templated);
         }
-        Declaration { what, span, selector, gone: None, body }
+        Declaration { kind: what, span, selector, gone: None, body }
     }
 
     /// Compiles the resources of one kind.
@@ -112,7 +113,7 @@ impl Reader<'_> {
         }
 
         let span = find(entries, "name").map_or(item.span, |name| name.span);
-        let what = What::Resource(kind);
+        let what = DeclarationKind::Resource(kind);
         let output = (kind.name() == OUTPUT).then(|| self.output_name(entries)).flatten();
         let is_special = |entry: &Entry| {
             let has_group =
@@ -130,9 +131,9 @@ impl Reader<'_> {
             super::resource::build(kind, &mut spec, is_damaged, (files, folder))
                 .for_each(|it| sink.add(it));
             spec.unsent_inputs(kind).into_iter().for_each(|it| sink.add(it));
-            let expanded = Expanded::of(vec![Item::new(Made::Resource(spec))]);
+            let expanded = Expanded::of(vec![Item::new(ItemResult::Resource(spec))]);
             Declaration {
-                what,
+                kind: what,
                 span,
                 selector: None,
                 gone: None,
@@ -298,7 +299,7 @@ impl Reader<'_> {
                 self.sink.unknown_key("", key, " in an edge", edges::KEYS);
             }
         }
-        Some(self.declaration(What::Edge, item.span, entries, |it| {
+        Some(self.declaration(DeclarationKind::Edge, item.span, entries, |it| {
             it.map(item.span, entries.iter().filter(is_own), |it, Entry { key, value }| {
                 it.form(value, &structure(&key.text))
             })
@@ -313,15 +314,15 @@ impl Reader<'_> {
         let has_lists = find(entries, "lists").is_some_and(|lists| !lists.is_null());
         let scope = if has_lists { Scope::Lists } else { Scope::Gather };
         let before = self.sink.mark();
-        let declaration = self.declaration(What::Rule(at), span, entries, |it| {
+        let declaration = self.declaration(DeclarationKind::Rule(at), span, entries, |it| {
             it.map(item.span, own(entries), |it, entry| it.rule_key(kind, scope, entry))
         });
-        if let Body::Open(open) = &declaration.body {
-            self.check_export_fields(open);
+        if let Body::Templated(templated) = &declaration.body {
+            self.check_export_fields(templated);
         }
         // A rule that reads nothing but exports has the same mistakes on every host.
-        if let (Body::Open(open), true) = (&declaration.body, self.sink.mark() == before)
-            && let Some(literal) = literal_rule(&open.form)
+        if let (Body::Templated(templated), true) = (&declaration.body, self.sink.mark() == before)
+            && let Some(literal) = literal_rule(&templated.form)
         {
             rule::read(builtin::all(), at, &literal, &mut self.sink);
         }
@@ -329,7 +330,7 @@ impl Reader<'_> {
     }
 
     /// Reports a template that reads a field which none of the rule's kinds has.
-    fn check_export_fields(&mut self, rule: &Open) {
+    fn check_export_fields(&mut self, rule: &TemplatedBody) {
         let kinds = match rule.field("kind").and_then(Form::constant) {
             Some(Value::List(kinds)) => kinds,
             kind => Vec::from_iter(kind),
@@ -461,7 +462,7 @@ impl Reader<'_> {
             None => self.read_role(&text, name.span)?,
         };
         let params: BTreeSet<String> = self.roles[role].params.keys().cloned().collect();
-        Some(self.declaration(What::Use(role), name.span, entries, |it| {
+        Some(self.declaration(DeclarationKind::Use(role), name.span, entries, |it| {
             let given = own(entries).filter(|it| &*it.key.text != "role" && !it.value.is_null());
             it.map(item.span, given, |it, Entry { key, value }| {
                 if &*key.text != "params" {
@@ -481,19 +482,25 @@ impl Reader<'_> {
     pub(super) fn refresh(&mut self, value: &Node) -> Declaration {
         let links = vec![(Relation::Notify, self.form(value, &structure("refresh")))];
         let form = Form { span: value.span, shape: Shape::Map(Vec::<Field>::new()) };
-        let body = open(None, None, links, form);
-        Declaration { what: What::Refresh, span: value.span, selector: None, gone: None, body }
+        let body = templated_body(None, None, links, form);
+        Declaration {
+            kind: DeclarationKind::Refresh,
+            span: value.span,
+            selector: None,
+            gone: None,
+            body,
+        }
     }
 }
 
-pub(super) fn open(
+pub(super) fn templated_body(
     for_each: Option<Form>,
-    test: Option<Form>,
+    condition: Option<Form>,
     links: Vec<(Relation, Form)>,
     form: Form,
 ) -> Body {
-    let mut open = Open { for_each, test, links, form, inputs: Vec::new() };
-    let reads = open.forms().flat_map(Form::reads);
+    let mut templated = TemplatedBody { for_each, condition, links, form, inputs: Vec::new() };
+    let reads = templated.forms().flat_map(Form::reads);
     let inputs: BTreeSet<(&String, &[String])> = reads
         .filter_map(|Read { root, keys, .. }| {
             let depth = match root.as_str() {
@@ -509,6 +516,6 @@ pub(super) fn open(
         keys: keys.to_vec(),
         ..Read::default()
     };
-    open.inputs = inputs.into_iter().map(read).collect();
-    Body::Open(Box::new(open))
+    templated.inputs = inputs.into_iter().map(read).collect();
+    Body::Templated(Box::new(templated))
 }

@@ -33,7 +33,7 @@ pub(super) struct Reader<'a> {
     pub(super) read_facts: BTreeSet<&'static str>,
     pub(super) groups: Groups,
     /// Whether to search the files that `source` names for templates. Only a check takes that time.
-    pub(super) reads_sources: bool,
+    pub(super) checks_copied_files: bool,
     pub(super) host_terms: super::hosts::HostTerms,
     pub(super) undo: SiteUndo,
     pub(super) puppet: super::classes::SitePuppet,
@@ -65,7 +65,7 @@ impl<'a> Reader<'a> {
             read_by_key: BTreeSet::new(),
             read_facts: BTreeSet::new(),
             groups: Groups::new(),
-            reads_sources: false,
+            checks_copied_files: false,
             host_terms: Default::default(),
             undo: SiteUndo::default(),
             puppet: Default::default(),

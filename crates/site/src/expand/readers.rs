@@ -48,11 +48,11 @@ struct Search<'p> {
     files: OnceCell<HashMap<String, Permissions>>,
 }
 
-pub(super) fn check(walk: &Walk<'_>, program: &Program, sink: &mut Findings) {
+pub(super) fn check_who_may_read(walk: &Walk<'_>, program: &Program, sink: &mut Findings) {
     let mut inputs: HashMap<ResourceId, Vec<&FieldInput>> = HashMap::new();
     for placed in &walk.placed {
         for input in &placed.expanded.field_inputs {
-            inputs.entry(walk.qualified(placed.frame, &input.owner)).or_default().push(input);
+            inputs.entry(walk.qualified_id(placed.frame, &input.owner)).or_default().push(input);
         }
     }
     if inputs.is_empty() && program.resources.iter().all(|spec| spec.receives.is_empty()) {
@@ -67,7 +67,7 @@ pub(super) fn check(walk: &Walk<'_>, program: &Program, sink: &mut Findings) {
     // Programs in mcl load as they are.
     let scripts = walk.placed.iter().filter(|placed| placed.declaration.script().is_some());
     let items = scripts.flat_map(|placed| placed.expanded.items.iter());
-    let of_mcl: HashSet<&ResourceId> = items.filter_map(|item| item.made.resource_id()).collect();
+    let of_mcl: HashSet<&ResourceId> = items.filter_map(|item| item.result.resource_id()).collect();
 
     for spec in &program.resources {
         let reads = !spec.receives.is_empty() || search.inputs.contains_key(&spec.id);

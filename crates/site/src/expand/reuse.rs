@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem::{replace, take};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use super::declaration::{Declaration, What};
+use super::declaration::{Declaration, DeclarationKind};
 use super::files::{Files, SourceFlaw};
 use super::hosts::HostTerms;
 use super::reader::Reader;
@@ -189,7 +189,7 @@ impl Source {
 
 impl Reader<'_> {
     /// Call this before the first role, when the variables and the groups are known.
-    pub(super) fn compare_outline(&mut self) {
+    pub(super) fn discard_cached_roles_if_outdated(&mut self) {
         let Some(reuse) = &mut self.reuse else { return };
         let groups = self.groups.iter().map(|(name, it)| (name.clone(), it.patterns.clone()));
         reuse.new.outline = SiteOutline {
@@ -242,7 +242,8 @@ impl Reader<'_> {
         let role = role?;
         // A full list of findings would not show those of this role.
         let has_too_many = self.sink.found.len() == FOUND_MAX;
-        let is_nested = |it: &Declaration| matches!(it.what, What::Use(_) | What::Mcl);
+        let is_nested =
+            |it: &Declaration| matches!(it.kind, DeclarationKind::Use(_) | DeclarationKind::Mcl);
         if has_too_many
             || self.other_results() != earlier_results
             || role.declarations.iter().any(is_nested)
@@ -293,7 +294,7 @@ impl Reader<'_> {
             dialect: _,
             variables: _,
             groups: _,
-            reads_sources: _,
+            checks_copied_files: _,
             frame: _,
             template: _,
             open_roles: _,

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::Source;
-use super::declaration::{Body, Declaration, Open, What, field_of};
-use super::expanded::Made;
+use super::declaration::{Body, Declaration, DeclarationKind, TemplatedBody, field_of};
+use super::expanded::ItemResult;
 use super::form::Shape;
 use crate::yaml::program::resource::MARK;
 use quorate_base::diag::Span;
@@ -39,7 +39,7 @@ pub struct ExportOutline {
 impl Source {
     /// Whether the site declares a collect rule.
     pub fn has_rule(&self) -> bool {
-        self.declarations().any(|declaration| matches!(declaration.what, What::Rule(_)))
+        self.declarations().any(|declaration| matches!(declaration.kind, DeclarationKind::Rule(_)))
     }
 
     /// A host for each name in `groups` and `hosts`, and two for each pattern and test of labels.
@@ -86,7 +86,7 @@ impl Source {
 }
 
 fn outline(declaration: &Declaration) -> Option<ExportOutline> {
-    let What::Resource(kind) = declaration.what else { return None };
+    let DeclarationKind::Resource(kind) = declaration.kind else { return None };
     let mut outline = ExportOutline {
         span: declaration.span,
         kind: kind.name(),
@@ -96,24 +96,29 @@ fn outline(declaration: &Declaration) -> Option<ExportOutline> {
     };
     match &declaration.body {
         Body::Fixed(expanded) => {
-            let Made::Resource(spec) = &expanded.items.iter().next()?.made else { return None };
+            let ItemResult::Resource(spec) = &expanded.items.iter().next()?.result else {
+                return None;
+            };
             if spec.export.as_ref()?.terms.name.is_none() {
                 outline.name = Some(spec.id.name().to_owned());
             }
             Some(outline)
         }
-        Body::Open(open) => outline_of_open(open, outline),
+        Body::Templated(templated) => outline_of_templated(templated, outline),
         Body::Mcl(_) => None,
     }
 }
 
-fn outline_of_open(open: &Open, mut outline: ExportOutline) -> Option<ExportOutline> {
-    let (written, is_fixed) = match &open.field("name")?.shape {
+fn outline_of_templated(
+    templated: &TemplatedBody,
+    mut outline: ExportOutline,
+) -> Option<ExportOutline> {
+    let (written, is_fixed) = match &templated.field("name")?.shape {
         Shape::Scalar { text, .. } => (text.as_str(), true),
         Shape::Text(text) => (text.source(), false),
         _ => return None,
     };
-    match open.field("export") {
+    match templated.field("export") {
         None if written.starts_with(MARK) => {}
         None => return None,
         Some(export) if matches!(export.shape, Shape::Map(_)) => {
@@ -150,15 +155,15 @@ fn pattern_of_template(template: &str) -> Option<String> {
 
 /// Whether the values of a host can change what a declaration adds to the exports and their order.
 fn varies(declaration: &Declaration) -> bool {
-    let open = match &declaration.body {
+    let templated = match &declaration.body {
         Body::Fixed(_) => return false,
         Body::Mcl(_) => return true,
-        Body::Open(open) => open,
+        Body::Templated(templated) => templated,
     };
-    let links = open.links.iter().map(|(_, form)| form);
-    let keys = ["expect", "hidden"].into_iter().filter_map(|key| open.field(key));
-    let mut forms = open.for_each.iter().chain(links).chain(keys);
-    open.test.is_some() || forms.any(|form| form.constant().is_none())
+    let links = templated.links.iter().map(|(_, form)| form);
+    let keys = ["expect", "hidden"].into_iter().filter_map(|key| templated.field(key));
+    let mut forms = templated.for_each.iter().chain(links).chain(keys);
+    templated.condition.is_some() || forms.any(|form| form.constant().is_none())
 }
 
 /// `digit` replaces each wildcard. Returns `None` if that is not enough to match the selector.

@@ -1,6 +1,6 @@
 //! Finds valid texts of a site that mean something else than they seem to.
 
-use super::declaration::Open;
+use super::declaration::TemplatedBody;
 use super::reader::{Reader, find};
 use crate::yaml::traps;
 use crate::yaml::tree::node::{Data, Entry, Node};
@@ -69,7 +69,7 @@ impl Reader<'_> {
                 "write `{{ NAME }}` in place of `<%= @NAME %>`, and end the file's name in .j2";
             self.mistake(template.span, "a template is Jinja, so `<% … %>` stays as it is", help);
         }
-        if self.reads_sources
+        if self.checks_copied_files
             && let Some(source) =
                 find(entries, "source").filter(|_| find(entries, "symlink").is_none())
             && let Some(name) = source.text().and_then(|path| self.variable_in_file(path))
@@ -124,9 +124,9 @@ impl Reader<'_> {
     }
 
     /// Checks that the items of a loop make a difference.
-    pub(super) fn check_loop(&mut self, open: &Open) {
-        let Some(list) = &open.for_each else { return };
-        if !open.forms().flat_map(|form| form.reads()).any(|read| read.root == "item") {
+    pub(super) fn check_loop(&mut self, templated: &TemplatedBody) {
+        let Some(list) = &templated.for_each else { return };
+        if !templated.forms().flat_map(|form| form.reads()).any(|read| read.root == "item") {
             let found = Diagnostic::warning(list.span, "nothing reads the items of `for_each`");
             self.sink.add(found.with_help("use \"{{ item }}\" in `name`"));
         }

@@ -39,7 +39,8 @@ impl Source {
         let mut counts = BTreeMap::new();
         hosts.retain(|me| {
             let groups = groups_of(&self.groups, me, &[]);
-            let matches = Vec::from_iter(self.all_selectors().map(|it| it.has(me, &groups, &[])));
+            let matches =
+                Vec::from_iter(self.all_selectors().map(|it| it.selects(me, &groups, &[])));
             let count = counts.entry((groups, matches)).or_insert(0);
             *count += 1;
             *count <= ALIKE_MAX

@@ -50,7 +50,7 @@ impl Reader<'_> {
         Some(Declaration { gone, ..read(self, &node(item.span, Data::Map(rest)))? })
     }
 
-    pub(super) fn site_undo(&mut self, entries: &[Entry]) {
+    pub(super) fn read_undo_settings(&mut self, entries: &[Entry]) {
         let forgets = self.gone(entries) == Some(UndoWhen::Never);
         self.undo.default = Some(if forgets { UndoWhen::RolledBack } else { UndoWhen::Gone });
         self.settled_key(entries, "rollback", ["keep", "undo"], "a rollback always undoes");

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::expanded::Made;
+use super::expanded::ItemResult;
 use super::limits::RULES_MAX;
 use super::placed::{Parent, Walk};
 use super::resource::is_hidden;
@@ -55,8 +55,8 @@ pub(super) fn policy(walk: &Walk<'_>) -> UndoPolicy {
         let (around, roles) = &frames[placed.frame];
         let when = placed.declaration.gone.unwrap_or(*around);
         for item in placed.expanded.items.iter() {
-            match &item.made {
-                Made::Resource(spec) if !is_hidden(spec) => {
+            match &item.result {
+                ItemResult::Resource(spec) if !is_hidden(spec) => {
                     let new = || UndoTerms { when, roles: roles.clone() };
                     let terms = policy.resources.entry(spec.id.clone()).or_insert_with(new);
                     terms.when = terms.when.min(when);
@@ -65,7 +65,7 @@ pub(super) fn policy(walk: &Walk<'_>) -> UndoPolicy {
                         terms.roles = all.into_iter().cloned().collect();
                     }
                 }
-                Made::Rule(rule) if rules.len() < RULES_MAX => {
+                ItemResult::Rule(rule) if rules.len() < RULES_MAX => {
                     match rules.iter_mut().find(|(first, ..)| is_same_rule(first, rule)) {
                         Some((_, least, _)) => *least = when.min(*least),
                         None => rules.push((rule, when, roles)),

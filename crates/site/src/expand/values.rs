@@ -450,7 +450,11 @@ impl Source {
         let (vars, none, mut changes) = (Names::default(), Names::default(), Changes::new());
         let values = HostValues { groups, me, vars, changes: Changes::new(), none };
         for from in &self.overrides {
-            if from.selector.as_ref().is_some_and(|it| !it.has(host.me, &values.groups, assumed)) {
+            if from
+                .selector
+                .as_ref()
+                .is_some_and(|it| !it.selects(host.me, &values.groups, assumed))
+            {
                 continue;
             }
             let failure = match from.test.as_ref().map(|it| values.scope(self).holds(it, work)) {

@@ -141,7 +141,10 @@ impl Reader<'_> {
 
     /// Reads `vars` and `overrides`. Without all variables, each name would seem unknown. So
     /// `None` ends the reading.
-    pub(super) fn site_variables(&mut self, site: &[Entry]) -> Option<(Variables, Vec<Override>)> {
+    pub(super) fn read_variables_and_overrides(
+        &mut self,
+        site: &[Entry],
+    ) -> Option<(Variables, Vec<Override>)> {
         let declared = self.values_under(site, "vars")?;
         let defaults = RoleDefaults::of(self, site, &declared);
         self.variables = declared.iter().map(NamedValue::name).chain(defaults.names()).collect();
@@ -303,7 +306,7 @@ fn name_of(read: &Read, role: usize) -> Option<Name<'_>> {
 impl Source {
     /// Reports the errors in the values that a declaration reads, also through other values. If
     /// another value or a branch may spare all hosts, the error is only a warning.
-    pub(super) fn check_read_mistakes(&self, sink: &mut Findings) {
+    pub(super) fn check_referenced_values(&self, sink: &mut Findings) {
         let mut changes: BTreeMap<&str, Vec<&Change>> = BTreeMap::new();
         for change in self.overrides.iter().flat_map(|from| &from.changes) {
             changes.entry(&change.name).or_default().push(change);

@@ -11,9 +11,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::declaration::{Body, Declaration, Open, What};
+use super::declaration::{Body, Declaration, DeclarationKind, TemplatedBody};
 use super::evaluate::{Input, Names, Scope, Taint};
-use super::expanded::{Expanded, Made};
+use super::expanded::{Expanded, ItemResult};
 use super::fill::expand_declaration;
 use super::filler::Context;
 use super::form::hash;
@@ -52,7 +52,7 @@ impl Source {
             placed: Vec::new(),
             skipped: Vec::new(),
             work,
-            items: 0,
+            item_count: 0,
         };
 
         memo.mcl.begin_walk();
@@ -86,7 +86,7 @@ impl Walk<'_> {
         let mut uses = Vec::new();
         for (position, declaration) in role.declarations.iter().enumerate() {
             if let Some(selector) = &declaration.selector
-                && !selector.has(host.me, &self.values.groups, &memo.assumed_terms)
+                && !selector.selects(host.me, &self.values.groups, &memo.assumed_terms)
             {
                 // An edge to a skipped declaration is not a typo, so the assembly needs this list.
                 self.skipped.push((declaration, frame));
@@ -96,24 +96,26 @@ impl Walk<'_> {
             let expanded = match &declaration.body {
                 Body::Fixed(expanded) => expanded.clone(),
                 Body::Mcl(script) => self.expand_script(script, frame, &memo_key, host, memo),
-                Body::Open(open) => {
-                    self.reuse_or_fill(declaration, open, frame, host, cache.slot(position))
+                Body::Templated(body) => {
+                    self.reuse_or_fill(declaration, body, frame, host, cache.slot(position))
                 }
             };
             self.count_against_limits(&expanded, declaration.span)?;
 
-            match (declaration.what, expanded.items.first().map(|item| &item.made)) {
-                (What::Use(role), _) => {
+            match (declaration.kind, expanded.items.first().map(|item| &item.result)) {
+                (DeclarationKind::Use(role), _) => {
                     let parent = Parent { frame, placed: self.placed.len() };
                     uses.push(PendingUse { role, position, parent });
                 }
                 // Outputs are the first declarations of a role, so the others can read them.
-                (What::Resource(kind), Some(Made::Resource(spec))) if kind.name() == OUTPUT => {
+                (DeclarationKind::Resource(kind), Some(ItemResult::Resource(spec)))
+                    if kind.name() == OUTPUT =>
+                {
                     self.add_output(frame, spec, host);
                 }
                 _ => {}
             }
-            self.placed.push(Placed { declaration, frame, expanded, frames: Vec::new() });
+            self.placed.push(Placed { declaration, frame, expanded, inner_frames: Vec::new() });
         }
 
         for pending in uses {
@@ -137,16 +139,16 @@ impl Walk<'_> {
 
         let mut seen_names = BTreeSet::new();
         for (index, item) in expanded.items.iter().enumerate() {
-            let Made::Use { name, params, class_content } = &item.made else {
+            let ItemResult::Use { name, params, puppet_resources } = &item.result else {
                 // This item has failed, so it has no frame.
-                self.placed[parent.placed].frames.push(None);
+                self.placed[parent.placed].inner_frames.push(None);
                 continue;
             };
 
             let frame = self.add_frame(role, name, params, parent);
-            self.placed[parent.placed].frames.push(Some(frame));
-            if let Some(expanded) = class_content.clone() {
-                self.placed.push(Placed { declaration, frame, expanded, frames: Vec::new() });
+            self.placed[parent.placed].inner_frames.push(Some(frame));
+            if let Some(expanded) = puppet_resources.clone() {
+                self.placed.push(Placed { declaration, frame, expanded, inner_frames: Vec::new() });
             }
 
             // The name identifies a use, so it keeps its cached results when the loop's list
@@ -180,7 +182,7 @@ impl Walk<'_> {
     fn reuse_or_fill(
         &mut self,
         declaration: &Declaration,
-        open: &Open,
+        body: &TemplatedBody,
         frame: usize,
         host: Host<'_>,
         mut cache: CacheSlot<'_>,
@@ -190,14 +192,14 @@ impl Walk<'_> {
         let role = &self.source.roles[*role];
         let scope = Scope { role: &role.name, params, outputs, ..self.values.scope(self.source) };
 
-        let inputs: Arc<[Input]> = open.inputs.iter().map(|read| scope.input(read)).collect();
+        let inputs: Arc<[Input]> = body.inputs.iter().map(|read| scope.input(read)).collect();
         if let Some(cached) = cache.reuse(declaration, &inputs) {
             return cached;
         }
 
         let context =
             Context { source: self.source, role, scope, is_preview: host.private.is_none() };
-        let fresh = expand_declaration(declaration, open, context, &mut self.work);
+        let fresh = expand_declaration(declaration, body, context, &mut self.work);
         cache.store(inputs, fresh, context)
     }
 
@@ -226,11 +228,11 @@ impl Walk<'_> {
 
     /// Counts the result of a declaration, and fails if the site has become too large.
     fn count_against_limits(&mut self, expanded: &Expanded, span: Span) -> Result<(), Diagnostic> {
-        self.items += expanded.items.len();
+        self.item_count += expanded.items.len();
         // Even a declaration without a result takes time.
         self.work.keep(ITEM_BYTES / 8);
 
-        let error = if self.items > ITEMS_MAX {
+        let error = if self.item_count > ITEMS_MAX {
             too_many(span, RESOURCES_MAX, "resources")
         } else if self.work.is_spent() {
             Diagnostic::too_large(span, "the site needs too much time or memory")
@@ -243,7 +245,7 @@ impl Walk<'_> {
     /// Lets the templates of a frame read an output. They get a placeholder in a preview, and as
     /// long as the output has no value.
     fn add_output(&mut self, frame: usize, spec: &ResourceSpec, host: Host<'_>) {
-        let id = self.qualified(frame, &spec.id);
+        let id = self.qualified_id(frame, &spec.id);
         let last_value = host.private.and_then(|private| private.outputs.get(&id)).cloned();
         let is_private = match private::declared(&spec.fields) {
             Some(declared) => declared,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::Mode;
 use super::world::HostWorld;
 use crate::expand::evaluate::Taint;
-use crate::expand::expanded::{Expanded, Item, Made};
+use crate::expand::expanded::{Expanded, Item, ItemResult};
 use crate::expand::form::hash;
 use crate::expand::limits::{ITEM_BYTES, RESOURCES_MAX, too_many};
 use crate::expand::resource::{self, is_hidden};
@@ -101,8 +101,8 @@ pub(super) fn of(
         sink: Findings::expanded(),
         reported: BTreeSet::new(),
         result: Expanded {
-            is_partial,
-            trail: hash(&branches),
+            has_omitted_items: is_partial,
+            branch_hash: hash(&branches),
             holders: Some(BTreeSet::new()),
             ..Expanded::of(Vec::with_capacity(declared.len()))
         },
@@ -176,8 +176,8 @@ impl Maker<'_, '_> {
         let others = std::mem::take(&mut self.result);
         declared.into_iter().for_each(|one| self.declare(one));
         let Expanded { items, secrets, holders, .. } = std::mem::replace(&mut self.result, others);
-        let needs_copy = |item: &Item| match &item.made {
-            Made::Resource(spec) => spec.id.kind() == "pkg" || spec.is_stand_in(),
+        let needs_copy = |item: &Item| match &item.result {
+            ItemResult::Resource(spec) => spec.id.kind() == "pkg" || spec.is_stand_in(),
             _ => false,
         };
         let is_shared = items.len() >= SHARED_ITEMS_MIN && !items.iter().any(needs_copy);
@@ -225,7 +225,7 @@ impl Maker<'_, '_> {
             self.result
                 .items
                 .own
-                .extend(later.iter().cloned().map(edge).map(Made::Edge).map(Item::new));
+                .extend(later.iter().cloned().map(edge).map(ItemResult::Edge).map(Item::new));
         }
     }
 
@@ -238,7 +238,7 @@ impl Maker<'_, '_> {
             BTreeSet::from_iter(ends.flat_map(ids).take(2 * RESOURCES_MAX))
         });
         // After an error, any resource can be missing.
-        let is_partial = self.result.is_partial || self.sink.errors > 0;
+        let is_partial = self.result.has_omitted_items || self.sink.errors > 0;
         for one in declared {
             let Declared::Send(ends) = one else { continue };
             let [(sender, key), (receiver, field)] = &**ends;
@@ -275,7 +275,7 @@ impl Maker<'_, '_> {
 
     fn specs(&mut self) -> impl Iterator<Item = &mut ResourceSpec> {
         self.result.items.own.iter_mut().filter_map(|item| {
-            if let Made::Resource(spec) = &mut item.made { Some(spec) } else { None }
+            if let ItemResult::Resource(spec) = &mut item.result { Some(spec) } else { None }
         })
     }
 
@@ -293,7 +293,7 @@ impl Maker<'_, '_> {
                 );
             }
         }
-        if self.result.is_partial {
+        if self.result.has_omitted_items {
             self.specs().for_each(|spec| {
                 spec.receives.retain(|_, it| is_applied.contains_key(&it.receive.from))
             });
@@ -334,7 +334,7 @@ impl Maker<'_, '_> {
             let text = Taint { stamp: self.stamp, ..Taint::default() }
                 .stamped("<parts that only the host knows>");
             spec.fields.insert("comment", Value::Str(text));
-            self.result.items.push(Item::new(Made::Resource(spec)));
+            self.result.items.push(Item::new(ItemResult::Resource(spec)));
         }
         Expanded { findings: self.sink.found, ..self.result }
     }

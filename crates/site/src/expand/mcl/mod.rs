@@ -22,7 +22,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use self::script::{Script, read_of};
 pub(crate) use self::uses::Uses;
 pub use self::uses::{Answers, Mode, Queries};
-use super::declaration::{Body, Declaration, What};
+use super::declaration::{Body, Declaration, DeclarationKind};
 use super::files::Files;
 use super::form::{Form, Shape, hash};
 use super::read::SiteHeader;
@@ -110,7 +110,7 @@ impl Reader<'_> {
         let texts = hash(&Vec::from_iter(program.files().map(|file| self.sources.locate(file).1)));
         let body = Body::Mcl(Script { program, texts, inputs, files: Mutex::default() }.into());
         role.declarations.push(Declaration {
-            what: What::Mcl,
+            kind: DeclarationKind::Mcl,
             span,
             selector: None,
             body,

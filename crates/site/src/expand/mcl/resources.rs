@@ -6,7 +6,7 @@ use super::Mode;
 use super::fields::{after_outputs, fields, list, literal, map, meta, set_meta};
 use super::items::Maker;
 use crate::expand::evaluate::Taint;
-use crate::expand::expanded::{Item, Made};
+use crate::expand::expanded::{Item, ItemResult};
 use crate::expand::form::{hash, scalar};
 use crate::expand::{privacy, resource};
 use crate::mcl::{Data, Origins, Resource};
@@ -52,7 +52,7 @@ impl Maker<'_, '_> {
             }
             self.result.items.push(Item {
                 links: after_outputs(&taint, end.span),
-                ..Item::new(Made::Resource(spec))
+                ..Item::new(ItemResult::Resource(spec))
             });
         }
         resource.edges.iter().for_each(|edge| self.edges(end, edge));

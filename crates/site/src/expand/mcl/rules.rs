@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::fields::{after_outputs, list, literal, map, set_meta};
 use super::items::{Maker, ids};
 use crate::expand::evaluate::Taint;
-use crate::expand::expanded::{Item, Made};
+use crate::expand::expanded::{Item, ItemResult};
 use crate::expand::form::scalar;
 use crate::expand::limits::RULES_MAX;
 use crate::expand::links::{Link, Relation, Target};
@@ -66,7 +66,7 @@ impl Maker<'_, '_> {
             Key::Meta(_) | Key::Unknown => true,
         };
         if unknown.any(|entry| shapes_the_rule(&entry.key)) {
-            return self.result.is_partial = true;
+            return self.result.has_omitted_items = true;
         }
         if set_meta(resource, "hidden").is_some()
             || !self.has_room(end.each().len(), "resources", end.span)
@@ -197,6 +197,6 @@ impl Maker<'_, '_> {
                 }));
             }
         }
-        self.result.items.push(Item { links, ..Item::new(Made::Rule(Arc::new(rule))) });
+        self.result.items.push(Item { links, ..Item::new(ItemResult::Rule(Arc::new(rule))) });
     }
 }

@@ -44,7 +44,7 @@ impl Script {
                 // This would also hold up the resources that the program waits for.
                 Written::Between(["", ""]) => return None,
                 Written::Between(ends) => {
-                    Target::Like(Pattern::Open(kind.to_owned(), ends.map(str::to_owned)))
+                    Target::Matching(Pattern::Open(kind.to_owned(), ends.map(str::to_owned)))
                 }
             };
             Some(Link { relation: Relation::Before, target, span })

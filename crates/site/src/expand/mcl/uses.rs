@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::items::{self, Built, Kept};
 use super::script::Script;
 use super::world::{HostWorld, Seen};
-use crate::expand::expanded::{self, Expanded, Item, Made};
+use crate::expand::expanded::{self, Expanded, Item, ItemResult};
 use crate::expand::filler::Context;
 use crate::expand::resource;
 use crate::mcl::{Answer, Query};
@@ -118,7 +118,7 @@ impl Uses {
 
     /// Some errors show only in the whole program, such as a cycle. Fails the uses whose new result
     /// has such an error, if they can recover or go back. Returns whether there are any.
-    pub(in crate::expand) fn reject(&mut self, findings: &[Diagnostic]) -> bool {
+    pub(in crate::expand) fn reject_new_results(&mut self, findings: &[Diagnostic]) -> bool {
         let mut is_any = false;
         for one in self.all.values_mut().filter(|it| it.candidate().is_some()) {
             let is_own = |span: &Span| {
@@ -136,10 +136,11 @@ impl Uses {
     }
 
     /// Ends an expansion on a host. If it `has_program`, its results are the good ones.
-    pub(in crate::expand) fn settle(&mut self, has_program: bool) {
+    pub(in crate::expand) fn finish_expansion(&mut self, has_program: bool) {
         self.all.retain(|_, it| it.is_visited || !has_program);
         for one in self.all.values_mut() {
-            let waits = |it: &Item| matches!(&it.made, Made::Resource(spec) if spec.is_stand_in());
+            let waits =
+                |it: &Item| matches!(&it.result, ItemResult::Resource(spec) if spec.is_stand_in());
             if let Some(new) =
                 one.candidate().filter(|it| has_program && !it.items.own.iter().any(waits))
             {
@@ -223,7 +224,9 @@ impl Uses {
         self.queries.extend(one.good.iter().flat_map(|good| good.commands.clone()));
         let findings = evaluated.findings.iter().chain(&one.rejection).cloned().collect();
         Arc::new(match &one.good {
-            Some(good) => Expanded { findings, kept: error, ..Expanded::clone(&good.result) },
+            Some(good) => {
+                Expanded { findings, fallback_error: error, ..Expanded::clone(&good.result) }
+            }
             None => Expanded { findings, ..stand_in(script, &why, error.is_none(), sources) },
         })
     }
@@ -233,5 +236,5 @@ fn stand_in(script: &Script, why: &str, waits: bool, sources: &Sources) -> Expan
     let span = script.program.span();
     let mut spec = resource::bare_noop(sources.place(span), span);
     resource::stand_in(&mut spec, Some(why), waits);
-    Expanded::of(vec![Item { links: script.successors(), ..Item::new(Made::Failure(spec)) }])
+    Expanded::of(vec![Item { links: script.successors(), ..Item::new(ItemResult::Failure(spec)) }])
 }

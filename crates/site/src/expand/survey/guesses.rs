@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 
 use super::hosts::{ImaginedHost, Origin};
-use crate::expand::declaration::{Body, Open, What};
-use crate::expand::expanded::Made;
+use crate::expand::declaration::{Body, DeclarationKind, TemplatedBody};
+use crate::expand::expanded::ItemResult;
 use crate::expand::exposure::Place;
 use crate::expand::form::Form;
 use crate::expand::hosts::Selector;
@@ -41,9 +41,9 @@ impl<'w> Guesses<'w> {
         }
 
         let mut definitions = walk.source.definitions();
-        for (at, declaration, open) in walk.source.open_declarations() {
-            if let (Some(role), Some(name)) = (declaration.role(), open.field("name")) {
-                definitions.push(((Some(role), "name"), name, (at, Some(open))));
+        for (at, declaration, templated) in walk.source.templated_declarations() {
+            if let (Some(role), Some(name)) = (declaration.role(), templated.field("name")) {
+                definitions.push(((Some(role), "name"), name, (at, Some(templated))));
             }
         }
         loop {
@@ -66,7 +66,7 @@ impl<'w> Guesses<'w> {
         form.reads().into_iter().any(|read| self.is_guess(read, place))
     }
 
-    fn is_guess(&self, read: &Read, (role, open): Place<'_>) -> bool {
+    fn is_guess(&self, read: &Read, (role, templated): Place<'_>) -> bool {
         let name = read.keys.first().map_or("", String::as_str);
         match read.root.as_str() {
             "me" => self.host.origin != Origin::Named || !matches!(name, "host" | "groups"),
@@ -77,14 +77,14 @@ impl<'w> Guesses<'w> {
                 self.names.contains(&(Some(role), name)) || self.names.contains(&(None, name))
             }
             "item" => {
-                open.iter().flat_map(|it| &it.for_each).any(|it| self.affect(it, (role, None)))
+                templated.iter().flat_map(|it| &it.for_each).any(|it| self.affect(it, (role, None)))
             }
             _ => false,
         }
     }
 
-    fn place(&self, placed: &Placed<'_>, open: &'w Open) -> Place<'w> {
-        (self.walk.frames[placed.frame].role, Some(open))
+    fn place(&self, placed: &Placed<'_>, templated: &'w TemplatedBody) -> Place<'w> {
+        (self.walk.frames[placed.frame].role, Some(templated))
     }
 
     /// Whether a guess decides which resources and edges a declaration makes.
@@ -92,12 +92,14 @@ impl<'w> Guesses<'w> {
         let own = match &placed.declaration.body {
             Body::Fixed(_) => false,
             Body::Mcl(_) => true,
-            Body::Open(open) => {
-                let names =
-                    ["name", "path", "from", "to"].into_iter().filter_map(|key| open.field(key));
-                let links = open.links.iter().map(|(_, form)| form);
-                let mut forms = open.test.iter().chain(&open.for_each).chain(links).chain(names);
-                forms.any(|form| self.affect(form, self.place(placed, open)))
+            Body::Templated(templated) => {
+                let names = ["name", "path", "from", "to"]
+                    .into_iter()
+                    .filter_map(|key| templated.field(key));
+                let links = templated.links.iter().map(|(_, form)| form);
+                let mut forms =
+                    templated.condition.iter().chain(&templated.for_each).chain(links).chain(names);
+                forms.any(|form| self.affect(form, self.place(placed, templated)))
             }
         };
         own || self.decide_use(placed)
@@ -112,7 +114,7 @@ impl<'w> Guesses<'w> {
 
     /// Judges a finding about a single declaration.
     pub(super) fn judge_declaration(&self, placed: &Placed<'w>, found: &Diagnostic) -> Evidence {
-        let Body::Open(open) = &placed.declaration.body else {
+        let Body::Templated(templated) = &placed.declaration.body else {
             // Nothing tells which values a program in mcl has read.
             return if self.host.origin == Origin::Named {
                 Evidence::Likely
@@ -124,17 +126,17 @@ impl<'w> Guesses<'w> {
             return Evidence::Likely;
         }
 
-        let place = self.place(placed, open);
-        let unset = self.unset_reads(placed, open, found.span);
+        let place = self.place(placed, templated);
+        let unset = self.unset_reads(placed, templated, found.span);
         // The items come first, so a guess in another key cannot prevent an error in their list.
-        if let Some(list) = &open.for_each
+        if let Some(list) = &templated.for_each
             && (list.span.start..list.span.end).contains(&found.span.start)
             && unset.is_empty()
             && !self.affect(list, place)
         {
             return if self.decide_use(placed) { Evidence::Likely } else { Evidence::Certain };
         }
-        if open.forms().any(|form| self.affect(form, place)) {
+        if templated.forms().any(|form| self.affect(form, place)) {
             let is_real = !unset.is_empty() && !unset.iter().any(|read| self.is_guess(read, place));
             return if is_real { Evidence::Likely } else { Evidence::Nothing };
         }
@@ -143,7 +145,7 @@ impl<'w> Guesses<'w> {
         let mut changes = self.walk.source.overrides.iter().flat_map(|from| &from.changes);
         let is_set_elsewhere =
             changes.any(|it| unset.iter().any(|read| read.keys.first() == Some(&it.name)));
-        let is_assertion = matches!(placed.declaration.what, What::Assertion);
+        let is_assertion = matches!(placed.declaration.kind, DeclarationKind::Assertion);
         if is_set_elsewhere || is_assertion || self.decide_structure(placed) {
             Evidence::Likely
         } else {
@@ -152,10 +154,15 @@ impl<'w> Guesses<'w> {
     }
 
     /// The names without a value that a declaration reads at `span`.
-    fn unset_reads(&self, placed: &Placed<'_>, open: &'w Open, span: Span) -> Vec<&'w Read> {
+    fn unset_reads(
+        &self,
+        placed: &Placed<'_>,
+        templated: &'w TemplatedBody,
+        span: Span,
+    ) -> Vec<&'w Read> {
         let scope = self.walk.scope(placed.frame);
         let mut reads = Vec::new();
-        for form in open.forms() {
+        for form in templated.forms() {
             form.each_text(&mut |text| {
                 let unset = scope.reads(text).filter(|read| scope.input(read).0.is_none());
                 reads.extend(unset.filter(|read| text.place_of(read, scope.sources) == span));
@@ -200,8 +207,8 @@ impl<'w> Guesses<'w> {
 /// Whether a place is the name of a declaration, or an end of one of its edges.
 fn covers(placed: &Placed<'_>, span: Span) -> bool {
     placed.declaration.span == span
-        || placed.expanded.items.iter().any(|item| match &item.made {
-            Made::Edge(edge) => [edge.from_span, edge.to_span].contains(&span),
+        || placed.expanded.items.iter().any(|item| match &item.result {
+            ItemResult::Edge(edge) => [edge.from_span, edge.to_span].contains(&span),
             _ => item.links.iter().any(|link| link.span == span),
         })
 }

@@ -106,7 +106,7 @@ impl ImaginedHost {
         source: &Source,
     ) -> bool {
         let has_labels = labels_of(selector, source).is_some();
-        if selector.has(&self.me, groups, &self.assumed) {
+        if selector.selects(&self.me, groups, &self.assumed) {
             let Some(HostSelector::Labels(tests)) = labels_of(selector, source) else {
                 return false;
             };

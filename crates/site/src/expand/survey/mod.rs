@@ -16,7 +16,7 @@ use serde_json::json;
 
 use self::guesses::{Evidence, Guesses};
 use self::hosts::{ImaginedHost, Origin};
-use super::placed::{Walk, with_uses};
+use super::placed::{Walk, with_role_backtrace};
 use super::{Host, Memo, Source, assertions};
 use quorate_base::diag::{Diagnostic, Severity, Span};
 use quorate_base::facts::Facts;
@@ -72,7 +72,7 @@ impl Source {
                     report.add_host(imagined, &walk, memo.assemble(&walk, host).findings);
                     // A host that is like the previous one costs almost nothing.
                     if memo.version != version {
-                        resources += walk.items;
+                        resources += walk.item_count;
                     }
                 }
                 Err(found) => {
@@ -108,7 +108,11 @@ impl Report {
             for found in &placed.expanded.findings {
                 of_declarations.insert((found.span, &found.message));
                 let evidence = guesses.judge_declaration(placed, found);
-                self.add(with_uses(walk, placed.frame, found.clone()), evidence, Some(host));
+                self.add(
+                    with_role_backtrace(walk, placed.frame, found.clone()),
+                    evidence,
+                    Some(host),
+                );
             }
         }
         for found in findings.iter().filter(|it| !of_declarations.contains(&(it.span, &it.message)))

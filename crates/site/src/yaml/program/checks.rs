@@ -27,20 +27,20 @@ pub(crate) fn check(
     sink: &mut Findings,
 ) {
     build(kinds, &mut program.resources, shelf, sink);
-    between(kinds, program, sink);
+    check_across_resources(kinds, program, sink);
 }
 
-/// A program in which [`between`] has found nothing.
-pub(crate) struct Passed {
+/// A program in which [`check_across_resources`] has found nothing.
+pub(crate) struct CheckedProgram {
     pub(crate) program: Arc<Program>,
     /// The objects that several resources manage.
-    pub(crate) shared: BTreeSet<String>,
+    pub(crate) shared_objects: BTreeSet<String>,
 }
 
-impl Passed {
-    /// Whether [`between`] would find nothing in `new` either. That is so if only fields differ,
+impl CheckedProgram {
+    /// Whether [`check_across_resources`] would find nothing in `new` either. That is so if only fields differ,
     /// and each changed resource still has its object to itself.
-    pub(crate) fn covers(&self, kinds: &[&Kind], new: &Program) -> bool {
+    pub(crate) fn also_holds_for(&self, kinds: &[&Kind], new: &Program) -> bool {
         let old = &*self.program;
         old.resources.len() == new.resources.len()
             && old.edges == new.edges
@@ -65,19 +65,23 @@ impl Passed {
             && export_health::checks_once(old) == export_health::checks_once(new)
             && export_health::primary_probe(old) == export_health::primary_probe(new)
             && job_lock(old) == job_lock(new)
-            && object.is_none_or(|object| !self.shared.contains(&object))
+            && object.is_none_or(|object| !self.shared_objects.contains(&object))
     }
 }
 
 /// Reports mistakes that involve several resources, edges or rules. Returns the objects that
 /// several resources manage.
-pub(crate) fn between(kinds: &[&Kind], program: &Program, sink: &mut Findings) -> BTreeSet<String> {
+pub(crate) fn check_across_resources(
+    kinds: &[&Kind],
+    program: &Program,
+    sink: &mut Findings,
+) -> BTreeSet<String> {
     let applied = |spec: &&ResourceSpec| spec.export.as_ref().is_none_or(|export| !export.hidden);
     let all = program.resources.len();
     let here = unique(program.resources.iter().filter(applied), all, sink, |spec| {
         format!("{} is declared twice", spec.id)
     });
-    let shared = owners::check(kinds, program.resources.iter().filter(applied), sink);
+    let shared_objects = owners::check(kinds, program.resources.iter().filter(applied), sink);
     if sink.is_expanded || sink.is_strict {
         traps::check_parents(program, sink);
     }
@@ -123,7 +127,7 @@ pub(crate) fn between(kinds: &[&Kind], program: &Program, sink: &mut Findings) -
     for cycle in graph::declared_cycles(&edges) {
         sink.add(cycle);
     }
-    shared
+    shared_objects
 }
 
 fn job_lock(spec: &ResourceSpec) -> Option<&str> {

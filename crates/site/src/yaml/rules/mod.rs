@@ -34,7 +34,7 @@ pub(super) fn read(
         }
     }
     superseded(rules, sink);
-    shadowed(rules, sink);
+    check_shadowed_rules(rules, sink);
 }
 
 /// Reads a file that contains only rules. These rules are applied after the rules in the graph
@@ -65,7 +65,7 @@ pub(super) fn side(kinds: &[&Kind], root: &Node, sink: &mut Findings) -> Vec<Col
 
 /// Warns if a [`CollectRule::Full`] has no effect because earlier rules already collect every
 /// export that it matches. Also reports duplicate rule names.
-pub(crate) fn shadowed(rules: &[CollectRule], sink: &mut Findings) {
+pub(crate) fn check_shadowed_rules(rules: &[CollectRule], sink: &mut Findings) {
     for (at, rule) in rules.iter().enumerate() {
         let CollectRule::Full(rule) = rule else { continue };
         let earlier = &rules[..at];
