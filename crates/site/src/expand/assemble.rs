@@ -5,22 +5,29 @@
 //! Several roles may declare the same resource or rule. Equal declarations become one, and
 //! different declarations of a resource are an error.
 //!
-//! A *member* is a resource or a collect rule: anything that an edge can lead to. The members of a
-//! *frame*, which is one use of a role, are recorded so that [`super::assemble_edges`] can turn an
-//! edge to a role into an edge to each of them. A *hidden* resource is exported to other hosts, but
-//! not applied on this one.
+//! - A *member* is a resource or a collect rule: anything that an edge can lead to.
+//! - A *frame* is the site itself or one use of a role. A *placed* declaration is a declaration in
+//!   one frame, with the *items* that it has expanded to.
+//! - A *link* is an entry of `after`, `before` or `notify`. [`super::assemble_edges`] turns it into
+//!   *edges*, which each join two members: `after: role:db` gives an edge for each member of `db`.
+//! - A *stand-in* replaces a resource that has an error, or that reads a value which is not known
+//!   yet. It changes nothing, and blocks the resources that come after it.
+//! - A *hidden* resource is exported to other hosts, but not applied on this one. If it must wait
+//!   for other resources, an *ordering noop* takes its place in the graph.
 
 use std::collections::hash_map::Entry;
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use super::assemble_ends::{FailedDeclaration, RemovedNames};
+use super::assemble_edges::EdgeState;
+use super::assemble_ends::FailedDeclaration;
 use super::expanded::{Item, ItemResult};
 use super::form::hash;
 use super::limits::{RESOURCES_MAX, RULES_MAX, too_many};
 use super::links::{Link, Relation, Target};
-use super::placed::{Placed, Walk, with_role_backtrace};
+use super::placed::{FrameIndex, Placed, Walk, with_role_backtrace};
 use super::resource::{bare_noop, is_hidden};
+use super::role::RoleIndex;
 use super::rule_names::{is_same_rule, rule_name};
 use super::{Expansion, default_locks, gathered_files, readers};
 use crate::yaml::findings::Findings;
@@ -48,6 +55,7 @@ pub(super) fn assemble_program(
         for finding in &placed.expanded.findings {
             expansion.findings.push(with_role_backtrace(walk, placed.frame, finding.clone()));
         }
+        // `kept` lists the errors of the declarations that keep their last good result.
         if let Some(error) = &placed.expanded.fallback_error {
             expansion.kept.push(error.clone());
         }
@@ -59,11 +67,7 @@ pub(super) fn assemble_program(
     assembler.add_edges(linked_items);
     let (program, sink) = assembler.finish(last_checked);
 
-    let is_partial_script = |placed: &Placed<'_>| {
-        placed.declaration.script().is_some() && placed.expanded.has_omitted_items
-    };
-    expansion.is_whole = !walk.placed.iter().any(is_partial_script)
-        && !program.resources.iter().any(ResourceSpec::is_stand_in);
+    expansion.is_whole = knows_all_resources(walk, &program);
 
     // Only the errors of the assembly reject the program. A declaration with an error has already
     // been replaced by its last good result, or by a stand-in that fails.
@@ -74,7 +78,16 @@ pub(super) fn assemble_program(
     expansion
 }
 
-/// An end of an edge on this host.
+/// Whether the program has all resources of the host, with their real fields. Until it does,
+/// `purge` must not delete anything. An mcl role omits the resources that depend on unknown values.
+fn knows_all_resources(walk: &Walk<'_>, program: &Program) -> bool {
+    let is_incomplete_mcl_role =
+        |placed: &Placed<'_>| placed.declaration.is_mcl() && placed.expanded.has_omitted_items;
+    !walk.placed.iter().any(is_incomplete_mcl_role)
+        && !program.resources.iter().any(ResourceSpec::is_stand_in)
+}
+
+/// A resource or a collect rule of this host, at which an edge can start or end.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(super) enum Member {
     Resource(ResourceId),
@@ -86,7 +99,7 @@ pub(super) enum Member {
 pub(super) enum LinkOwner {
     Member(Member),
     /// All members of the use of a role.
-    Frame(usize),
+    Frame(FrameIndex),
 }
 
 /// An item that is an edge or has links, and waits until all members are known.
@@ -101,7 +114,7 @@ pub(super) struct LinkedItem<'w> {
 pub(super) struct FirstDeclaration {
     /// The index of the resource in the program.
     index: usize,
-    frame: usize,
+    frame: FrameIndex,
 }
 
 /// A program under construction.
@@ -110,6 +123,7 @@ pub(super) struct Assembler<'w> {
     pub(super) program: Program,
     /// The collect rules. They can still get edges, so they join the program at the end.
     pub(super) rules: Vec<FullRule>,
+    /// The errors and warnings of the assembly.
     pub(super) sink: Findings,
 
     /// The resources that the host applies.
@@ -119,30 +133,19 @@ pub(super) struct Assembler<'w> {
     /// The members of each frame, with those of the frames inside it.
     pub(super) members: Vec<Vec<Member>>,
     /// The frames of each role, by the name of the use.
-    pub(super) uses: BTreeMap<usize, BTreeMap<&'w str, Vec<usize>>>,
-    /// The list `refresh` of each frame that has one.
-    pub(super) refreshes: HashMap<usize, &'w [Link]>,
-    /// The failed declarations, by their place.
+    pub(super) uses: BTreeMap<RoleIndex, BTreeMap<&'w str, Vec<FrameIndex>>>,
+    /// The list `refresh` of each frame that has one: the members that a `notify` to it reaches.
+    pub(super) refreshes: HashMap<FrameIndex, &'w [Link]>,
+    /// The declarations that have failed so early that their resource has no name, by their place.
     pub(super) failures: BTreeMap<Span, FailedDeclaration>,
 
-    /// The places of the links with [`Target::Matching`] that already have their edges.
-    pub(super) searched_links: BTreeSet<Span>,
-    /// The names that `hosts` and `if` have removed. Computed when an end is first missing.
-    pub(super) removed: Option<RemovedNames>,
-    /// The literal names in each mcl program. Also computed when an end is first missing.
-    pub(super) literal_names: BTreeMap<Span, HashSet<ResourceId>>,
-
-    /// How many edges the links have produced.
-    pub(super) edge_count: usize,
-    /// How many members and uses of roles the links have named.
-    pub(super) named_members: usize,
-    /// Whether one of these two counts has exceeded its limit.
-    pub(super) has_too_many_edges: bool,
+    /// The caches and counters that are needed only to turn links into edges.
+    pub(super) edge_state: EdgeState,
 }
 
 impl<'w> Assembler<'w> {
     fn new(walk: &'w Walk<'w>) -> Self {
-        let mut uses: BTreeMap<usize, BTreeMap<&str, Vec<usize>>> = BTreeMap::new();
+        let mut uses: BTreeMap<RoleIndex, BTreeMap<&str, Vec<FrameIndex>>> = BTreeMap::new();
         for (index, frame) in walk.frames.iter().enumerate() {
             uses.entry(frame.role).or_default().entry(&frame.name).or_default().push(index);
         }
@@ -163,12 +166,7 @@ impl<'w> Assembler<'w> {
             uses,
             refreshes: HashMap::new(),
             failures: BTreeMap::new(),
-            searched_links: BTreeSet::new(),
-            removed: None,
-            literal_names: BTreeMap::new(),
-            edge_count: 0,
-            named_members: 0,
-            has_too_many_edges: false,
+            edge_state: EdgeState::default(),
         }
     }
 
@@ -197,6 +195,7 @@ impl<'w> Assembler<'w> {
                 self.add_ordering_noop(spec, placed)
             }
             ItemResult::Resource(spec) => {
+                // A rolling restart needs a lock, even if the resource does not name one.
                 if restart_lock::KINDS.contains(&spec.id.kind()) {
                     let lock_name = || default_locks::name(self.walk, placed, &spec.id);
                     self.program.default_locks.entry(spec.id.clone()).or_insert_with(lock_name);
@@ -211,7 +210,8 @@ impl<'w> Assembler<'w> {
             }
             ItemResult::Rule(rule) => self.add_rule(rule)?,
             ItemResult::Use { .. } => {
-                return placed.inner_frames.get(index).copied().flatten().map(LinkOwner::Frame);
+                let inner_frame = placed.inner_frames.get(index).copied().flatten();
+                return inner_frame.map(LinkOwner::Frame);
             }
             ItemResult::Refresh => {
                 self.refreshes.insert(placed.frame, &item.links);
@@ -230,7 +230,7 @@ impl<'w> Assembler<'w> {
     }
 
     /// Adds a resource that the host applies, or merges it with its first declaration.
-    fn add_applied_resource(&mut self, spec: &ResourceSpec, frame: usize) -> Member {
+    fn add_applied_resource(&mut self, spec: &ResourceSpec, frame: FrameIndex) -> Member {
         let spec = with_qualified_ids(self.walk, frame, spec);
         let member = Member::Resource(spec.id.clone());
         match self.applied.entry(spec.id.clone()) {
@@ -247,7 +247,7 @@ impl<'w> Assembler<'w> {
     }
 
     /// Merges a further declaration of a resource into the first one, or reports their conflict.
-    fn merge_resource(&mut self, first: FirstDeclaration, spec: ResourceSpec, frame: usize) {
+    fn merge_resource(&mut self, first: FirstDeclaration, spec: ResourceSpec, frame: FrameIndex) {
         let existing = &mut self.program.resources[first.index];
         match first_difference(existing, &spec) {
             // The two may still differ in `retry`, and an explicit value wins.
@@ -267,7 +267,7 @@ impl<'w> Assembler<'w> {
     }
 
     /// Adds a resource that the host only exports, unless its first declaration is equal.
-    fn add_hidden_resource(&mut self, spec: &ResourceSpec, frame: usize) {
+    fn add_hidden_resource(&mut self, spec: &ResourceSpec, frame: FrameIndex) {
         let spec = with_qualified_ids(self.walk, frame, spec);
         let resources = &mut self.program.resources;
         let first_index = *self.hidden.entry(spec.id.clone()).or_insert(resources.len());
@@ -280,8 +280,8 @@ impl<'w> Assembler<'w> {
         }
     }
 
-    /// Adds the `noop` that takes the place of a hidden resource in the order. A hidden resource is
-    /// not a vertex of the graph, so its export waits for the `noop` instead.
+    /// Adds the ordering noop of a hidden resource. A hidden resource is not a vertex of the graph,
+    /// so its export is published when this `noop` has run.
     fn add_ordering_noop(&mut self, spec: &ResourceSpec, placed: &Placed<'_>) -> Member {
         let mut noop = bare_noop(spec.placeholder_id().name().to_owned(), spec.span);
         if self.applied.contains_key(&noop.id) {
@@ -321,9 +321,12 @@ impl<'w> Assembler<'w> {
             sink.add(too_many(first_excess.span, RESOURCES_MAX, "resources"));
         }
 
-        // A rule that claims nothing must also see the exports that another rule claims, so it
-        // comes first. The sort is stable, and otherwise keeps the written order.
-        rules.sort_by_key(|rule| rule.gather.is_none() || rule.last);
+        // A rule that gathers without `final` (the field `last`) leaves its exports to later rules.
+        // It must also see the exports that other rules claim for themselves, so it comes first.
+        // The sort is stable, and otherwise keeps the written order.
+        let may_claim_exports = |rule: &FullRule| rule.gather.is_none() || rule.last;
+        rules.sort_by_key(may_claim_exports);
+        // A rule with several named lists becomes one rule for each of them.
         program.collect = rules.into_iter().flat_map(FullRule::unfold).collect();
         program.resources.shrink_to_fit();
 
@@ -346,6 +349,8 @@ fn check_program(
     readers::check_who_may_read(walk, program, sink);
     gathered_files::check_single_writer(program, sink);
 
+    // The remaining checks are skipped if they would find nothing, as in the last checked program.
+    // To decide that, it records the objects, such as a path, that several resources manage.
     let shared_objects =
         match last_checked.take().filter(|last| last.also_holds_for(builtin::all(), program)) {
             Some(last) => last.shared_objects,
@@ -359,7 +364,7 @@ fn check_program(
 /// Whether the site explicitly orders a hidden resource, or a role around it, after something.
 fn needs_ordering_noop(walk: &Walk<'_>, placed: &Placed<'_>, item: &Item) -> bool {
     // In mcl, an edge to a hidden resource has no effect.
-    if placed.declaration.script().is_some() {
+    if placed.declaration.is_mcl() {
         return false;
     }
 
@@ -376,8 +381,8 @@ fn needs_ordering_noop(walk: &Walk<'_>, placed: &Placed<'_>, item: &Item) -> boo
     is_ordered
 }
 
-/// Copies a resource, and replaces the short names of the frame's outputs with their full names.
-fn with_qualified_ids(walk: &Walk<'_>, frame: usize, spec: &ResourceSpec) -> ResourceSpec {
+/// Copies a resource, and prefixes the names of the frame's outputs with their role.
+fn with_qualified_ids(walk: &Walk<'_>, frame: FrameIndex, spec: &ResourceSpec) -> ResourceSpec {
     let mut spec = ResourceSpec { id: walk.qualified_id(frame, &spec.id), ..spec.clone() };
     for received in spec.receives.values_mut() {
         received.receive.from = walk.qualified_id(frame, &received.receive.from);

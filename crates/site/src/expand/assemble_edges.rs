@@ -1,20 +1,40 @@
 //! Turns the entries of `edges`, `after`, `before` and `notify` into the edges of a program, once
 //! [`super::assemble`] has added all members. [`super::assemble_ends`] resolves the names.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use super::assemble::{Assembler, LinkOwner, LinkedItem, Member};
+use super::assemble_ends::RemovedNames;
 use super::expanded::{Item, ItemResult};
 use super::limits::{RESOURCES_MAX, too_many};
 use super::links::{Link, Relation, Target};
 use super::placed::Placed;
 use quorate_base::diag::{Diagnostic, Span};
+use quorate_base::ident::ResourceId;
 use quorate_base::spec::rule::Reference;
 use quorate_engine::graph::EdgeSpec;
 
 /// How many members and uses of roles all links together can name. Links between roles that are
 /// empty or share their members take time, but give few edges.
 const NAMED_MEMBERS_MAX: usize = 20 * RESOURCES_MAX;
+
+/// The caches and counters of an [`Assembler`] while it adds the edges.
+#[derive(Default)]
+pub(super) struct EdgeState {
+    /// The places of the links with [`Target::Matching`] that already have their edges.
+    pub(super) searched_links: BTreeSet<Span>,
+    /// The names that `hosts` and `if` have removed. Computed when a target is first missing.
+    pub(super) removed: Option<RemovedNames>,
+    /// The literal names in each mcl program. Also computed when a target is first missing.
+    pub(super) literal_names: BTreeMap<Span, HashSet<ResourceId>>,
+
+    /// How many edges the links have produced.
+    edge_count: usize,
+    /// How many members and uses of roles the links have named.
+    pub(super) named_members: usize,
+    /// Whether one of these two counts has exceeded its limit.
+    has_too_many_edges: bool,
+}
 
 /// One side of a link: the members that it stands for, and where it is written.
 #[derive(Clone, Copy)]
@@ -27,7 +47,7 @@ impl Assembler<'_> {
     /// Adds the edges of these items, and stops at the limit.
     pub(super) fn add_edges(&mut self, items: Vec<LinkedItem<'_>>) {
         for LinkedItem { placed, item, owner } in items {
-            if self.has_too_many_edges {
+            if self.edge_state.has_too_many_edges {
                 return;
             }
             if let ItemResult::Edge(edge) = &item.result {
@@ -40,7 +60,7 @@ impl Assembler<'_> {
                 None => Vec::new(),
             };
             for link in &item.links {
-                if self.has_too_many_edges {
+                if self.edge_state.has_too_many_edges {
                     return;
                 }
                 self.add_link(placed, item, link, &owners);
@@ -50,7 +70,7 @@ impl Assembler<'_> {
 
     /// Adds an entry of `edges`, if this host has both of its ends.
     fn add_declared_edge(&mut self, placed: &Placed<'_>, edge: &EdgeSpec) {
-        let is_mcl = placed.declaration.script().is_some();
+        let is_mcl = placed.declaration.is_mcl();
         if is_mcl && !self.counts_in_mcl(placed, edge) {
             return;
         }
@@ -68,7 +88,7 @@ impl Assembler<'_> {
 
     /// Adds the edges between the members of an item and those that one of its links names.
     fn add_link(&mut self, placed: &Placed<'_>, item: &Item, link: &Link, owners: &[Member]) {
-        let is_mcl = placed.declaration.script().is_some();
+        let is_mcl = placed.declaration.is_mcl();
         let targets = match (&link.target, &item.result) {
             // The `if` of a failed declaration might be false, so a missing end is no error.
             (_, ItemResult::Failure(_)) => {
@@ -115,14 +135,17 @@ impl Assembler<'_> {
         let later: Vec<&Member> =
             to.members.iter().filter(can_run).filter(|member| seen.insert(*member)).collect();
 
-        self.named_members += from.members.len() + to.members.len();
-        self.edge_count = self.edge_count.saturating_add(earlier.len().saturating_mul(later.len()));
-        if self.edge_count > RESOURCES_MAX || self.named_members > NAMED_MEMBERS_MAX {
-            if !self.has_too_many_edges {
+        self.edge_state.named_members += from.members.len() + to.members.len();
+        self.edge_state.edge_count =
+            self.edge_state.edge_count.saturating_add(earlier.len().saturating_mul(later.len()));
+        if self.edge_state.edge_count > RESOURCES_MAX
+            || self.edge_state.named_members > NAMED_MEMBERS_MAX
+        {
+            if !self.edge_state.has_too_many_edges {
                 let help = "an edge between two roles counts once for each pair of their resources";
                 self.sink.add(too_many(from.span, RESOURCES_MAX, "edges").with_help(help));
             }
-            self.has_too_many_edges = true;
+            self.edge_state.has_too_many_edges = true;
             return;
         }
 

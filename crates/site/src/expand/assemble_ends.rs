@@ -38,7 +38,7 @@ impl Assembler<'_> {
                 None => self.resolve_missing(&rule_id(name), link.span),
             },
             Target::Role(..) => return self.members_of_role(link),
-            Target::Matching(pattern) if self.searched_links.insert(link.span) => {
+            Target::Matching(pattern) if self.edge_state.searched_links.insert(link.span) => {
                 return self.applied_matching(pattern).collect();
             }
             Target::Matching(_) => None,
@@ -54,7 +54,7 @@ impl Assembler<'_> {
         }
         let pattern = self.walk.source.ends.wildcard(id)?;
         // The search takes time even without a match, so it counts towards the limit.
-        self.named_members += self.program.resources.len() / 16;
+        self.edge_state.named_members += self.program.resources.len() / 16;
 
         let mut members: Vec<Member> = self.applied_matching(&pattern).collect();
         let could_match = |declared: &Pattern| match declared {
@@ -147,7 +147,7 @@ impl Assembler<'_> {
         };
 
         let frames = self.frames_of_role(link);
-        self.named_members += frames.len();
+        self.edge_state.named_members += frames.len();
         let mut members: Vec<Member> =
             frames.iter().flat_map(|frame| &self.members[*frame]).cloned().collect();
         if use_name.is_none() || frames.is_empty() {
@@ -210,7 +210,7 @@ impl Assembler<'_> {
         let role = &self.walk.source.roles[self.walk.frames[placed.frame].role];
         let index_role = || Index::of(std::slice::from_ref(role)).exact;
         let literal_names =
-            self.literal_names.entry(placed.declaration.span).or_insert_with(index_role);
+            self.edge_state.literal_names.entry(placed.declaration.span).or_insert_with(index_role);
         let is_skipped = literal_names.contains(id) && self.failures.is_empty();
         if is_skipped {
             let found = Diagnostic::error(span, format!("{id} is not declared on this host"));
@@ -250,7 +250,7 @@ impl Assembler<'_> {
             return None;
         }
 
-        let removed = self.removed.get_or_insert_with(|| RemovedNames::of(walk));
+        let removed = self.edge_state.removed.get_or_insert_with(|| RemovedNames::of(walk));
         if !matches(&removed.anywhere) {
             index.report(id, span, self.applied.keys(), &mut self.sink);
         } else if !matches(&removed.here) {

@@ -11,7 +11,7 @@ use super::expanded::{Expanded, Item, ItemResult};
 use super::form::entry;
 use super::links::{Link, Relation, Target};
 use super::reader::{Reader, find};
-use super::role::Role;
+use super::role::{Role, SITE_ROLE};
 use crate::yaml::program::export;
 use crate::yaml::tree::node::{Entry, Node};
 use crate::yaml::{expect, scalar};
@@ -92,7 +92,8 @@ impl Reader<'_> {
         match self.puppet.nodes {
             Some((true, span)) => match self.files.locate(PUPPET) {
                 Ok(environment) => {
-                    let site = Arc::get_mut(&mut self.roles[0]).expect("only roles are shared");
+                    let site =
+                        Arc::get_mut(&mut self.roles[SITE_ROLE]).expect("only roles are shared");
                     site.declarations.push(whole_catalog(&environment, span));
                 }
                 Err(why) => self.sink.add(Diagnostic::error(span, why)),

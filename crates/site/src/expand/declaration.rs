@@ -26,6 +26,7 @@ pub(super) struct Declaration {
     pub(super) gone: Option<UndoWhen>,
 }
 
+/// Which part of the language a declaration belongs to.
 #[derive(Clone, Copy)]
 pub(super) enum DeclarationKind {
     Resource(&'static Kind),
@@ -52,6 +53,7 @@ pub(super) enum Body {
 /// A declaration that is filled for each host.
 pub(super) struct TemplatedBody {
     pub(super) for_each: Option<Form>,
+    /// The value of `if`.
     pub(super) condition: Option<Form>,
     pub(super) links: Vec<(Relation, Form)>,
     /// A map with all other keys.
@@ -63,6 +65,11 @@ pub(super) struct TemplatedBody {
 impl Declaration {
     pub(super) fn script(&self) -> Option<&Script> {
         if let Body::Mcl(script) = &self.body { Some(script) } else { None }
+    }
+
+    /// Whether this is a whole program in mcl, the language of mgmt.
+    pub(super) fn is_mcl(&self) -> bool {
+        self.script().is_some()
     }
 
     pub(super) fn inputs(&self) -> &[Read] {

@@ -8,6 +8,7 @@ use super::declaration::{Body, Declaration};
 use super::expanded::ItemResult;
 use super::form::Shape;
 use super::placed::{Parent, Placed, Walk};
+use super::role::SITE_ROLE;
 use quorate_base::ident::ResourceId;
 
 pub(super) fn name(walk: &Walk<'_>, placed: &Placed<'_>, id: &ResourceId) -> String {
@@ -34,7 +35,7 @@ pub(super) fn name(walk: &Walk<'_>, placed: &Placed<'_>, id: &ResourceId) -> Str
         let is_alike = |other: &Declaration| {
             other.kind_name() == declaration.kind_name() && written_name(other) == written
         };
-        number(&walk.source.roles[0].declarations, declaration, is_alike)
+        number(&walk.source.roles[SITE_ROLE].declarations, declaration, is_alike)
     } else {
         String::new()
     };

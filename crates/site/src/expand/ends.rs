@@ -246,7 +246,7 @@ impl Source {
         };
         if relation == Relation::Notify && !self.roles[at + 1].can_refresh {
             let found = Diagnostic::error(span, format!("role {name} cannot be notified"));
-            let is_mcl = self.roles[at + 1].declarations.iter().any(|it| it.script().is_some());
+            let is_mcl = self.roles[at + 1].declarations.iter().any(|it| it.is_mcl());
             return Err(found.with_help(if is_mcl {
                 "notify one of its resources"
             } else {

@@ -17,7 +17,7 @@ use quorate_template::{FullRule, Value};
 pub(super) struct Expanded {
     pub(super) items: ItemList,
     pub(super) findings: Vec<Diagnostic>,
-    /// Whether `if` has left out an item.
+    /// Whether an item was left out: by `if`, or in mcl because it depends on an unknown value.
     pub(super) has_omitted_items: bool,
     /// The secrets that the fields contain.
     pub(super) secrets: BTreeSet<String>,
@@ -27,7 +27,7 @@ pub(super) struct Expanded {
     pub(super) field_inputs: Vec<FieldInput>,
     /// Identifies the branches that the templates took.
     pub(super) branch_hash: u64,
-    /// Set if the items are those of an earlier expansion. Says why there is no new result.
+    /// The error because of which the items are those of an earlier expansion.
     pub(super) fallback_error: Option<String>,
 }
 
@@ -40,6 +40,7 @@ pub(super) struct Item {
     pub(super) loop_value: Option<Value>,
 }
 
+/// The thing that one item declares.
 #[derive(Clone)]
 pub(super) enum ItemResult {
     Resource(ResourceSpec),

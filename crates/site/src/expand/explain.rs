@@ -301,7 +301,7 @@ impl Walk<'_> {
                 Some(error) => {
                     format!("it has an error: {}", expanded::one_line(error, &self.source.sources))
                 }
-                None if declaration.script().is_some() => {
+                None if declaration.is_mcl() => {
                     "the program does not declare it in a preview of this host".to_owned()
                 }
                 None if expanded.has_omitted_items => "`if` is false".to_owned(),

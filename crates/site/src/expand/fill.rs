@@ -1,8 +1,9 @@
 //! Expands one declaration for one host, into resources, edges, collect rules or uses of a role.
 //!
 //! [`super::walk`] calls [`expand_declaration`], and [`super::assemble`] later joins the results.
-//! For each item of the declaration's `for_each`, a [`Filler`] evaluates the templates. The filled
-//! copy then passes through the same readers in [`crate::yaml`] as a plain graph file.
+//! A declaration has one *item*, or one for each element of its `for_each`. For each item, a
+//! [`Filler`] *fills* the declaration's [`Form`], a YAML tree with compiled templates, by
+//! evaluating them. The readers in [`crate::yaml`] then treat the copy like a plain graph file.
 //!
 //! A *link* is an entry of `after`, `before` or `notify`. A value is *tainted* if it depends on a
 //! secret or an output. A *stand-in* takes the place of a resource that cannot be built, and blocks
@@ -20,7 +21,9 @@ use super::form::{Consumer, Field, Form, Shape, hash, node};
 use super::limits::{ITEM_BYTES, RULES_MAX};
 use super::links::{Link, Relation, Target};
 use super::loop_items::{LoopItem, evaluate_loop_items};
-use super::resource::{bare_noop, build, read_resource, stand_in};
+use super::resource::{
+    bare_noop, build, make_failing_stand_in, make_waiting_stand_in, read_resource,
+};
 use super::role::Role;
 use super::values::brief;
 use super::{assertions, classes, privacy};
@@ -38,13 +41,15 @@ use quorate_template::{Dialect, FullRule, Value, Work, matching};
 /// How many findings of one declaration are kept. The items of a loop mostly share a mistake.
 const FINDINGS_MAX: usize = 5;
 
-/// Expands a declaration whose `hosts` selects the host.
+/// Expands a declaration whose `hosts` selects the host. The templates charge `work`, which is the
+/// host's budget of time and memory, and leave their warnings there.
 pub(super) fn expand_declaration(
     declaration: &Declaration,
     body: &TemplatedBody,
     context: Context<'_>,
     work: &mut Work,
 ) -> Expanded {
+    // The templates record each branch that they take in the trail.
     work.trail.clear();
     let mut expander = Expander {
         declaration,
@@ -59,7 +64,7 @@ pub(super) fn expand_declaration(
         Some(list) => match evaluate_loop_items(list, context.scope, work) {
             Ok(items) => expander.expand_loop(items, work),
             Err(error) => {
-                let failure = expander.failed_item(&error, context, work);
+                let failure = expander.stand_in_for_item(&error, context, work);
                 return Expanded { findings: vec![error], ..Expanded::of(vec![failure]) };
             }
         },
@@ -83,7 +88,7 @@ impl Expander<'_> {
         let warnings = work.warnings.drain(self.earlier_warnings..);
         self.expanded.findings.extend(warnings.take(FINDINGS_MAX - 1));
 
-        self.expanded.items.own.reserve_exact(items.len());
+        self.expanded.items.reserve_exact(items.len());
         let is_rule = matches!(self.declaration.kind, DeclarationKind::Rule(_));
         for item in items {
             self.expand_item(Some(item), work);
@@ -111,6 +116,7 @@ impl Expander<'_> {
             sink.add(warning);
         }
 
+        // Later checks need to know which fields contain a secret or an output.
         if let Some(owner) = result.as_ref().and_then(ItemResult::resource_id) {
             let inputs = tainted_fields.into_iter().map(|field| field.into_input(owner));
             self.expanded.field_inputs.extend(inputs);
@@ -120,34 +126,37 @@ impl Expander<'_> {
         let first_error = sink.found.iter().find(|finding| finding.is_error());
         let item = match (result, first_error) {
             (Some(result), _) => Some(Item { result, links, loop_value: None }),
-            (None, Some(error)) => Some(self.failed_item(error, context, work)),
+            (None, Some(error)) => Some(self.stand_in_for_item(error, context, work)),
+            // `if` has left the item out, or it is an assertion that holds.
             (None, None) => None,
         };
-        self.keep_findings(sink.found, loop_item.as_ref());
+        self.record_findings(sink.found, loop_item.as_ref());
 
         match item {
-            Some(item) => self
-                .expanded
-                .items
-                .push(Item { loop_value: loop_item.map(LoopItem::into_shown), ..item }),
+            Some(item) => {
+                let loop_value = loop_item.map(LoopItem::into_shown);
+                self.expanded.items.push(Item { loop_value, ..item });
+            }
             None => self.expanded.has_omitted_items = true,
         }
+
+        // Charge the item's memory to the budget.
         work.keep(ITEM_BYTES);
     }
 
-    /// Keeps a few findings of an item, and at most one for each place. If the first error of the
+    /// Records a few findings of an item, and at most one for each place. If the first error of the
     /// declaration is among them, it is always kept, because it marks the whole result as failed.
-    fn keep_findings(&mut self, findings: Vec<Diagnostic>, loop_item: Option<&LoopItem>) {
+    fn record_findings(&mut self, findings: Vec<Diagnostic>, loop_item: Option<&LoopItem>) {
         let room = FINDINGS_MAX.saturating_sub(self.expanded.findings.len()).max(1);
         for mut finding in findings.into_iter().take(room) {
             if let (Some(item), Some(list)) = (loop_item, &self.body.for_each) {
                 finding.related.push((list.span, format!("for the item {}", brief(item.shown()))));
             }
 
-            let kept = &self.expanded.findings;
-            let is_new_place = !kept.iter().any(|other| other.span == finding.span);
+            let recorded = &self.expanded.findings;
+            let is_new_place = !recorded.iter().any(|other| other.span == finding.span);
             let is_first_error = finding.is_error() && self.expanded.error().is_none();
-            if is_first_error || (is_new_place && kept.len() < FINDINGS_MAX) {
+            if is_first_error || (is_new_place && recorded.len() < FINDINGS_MAX) {
                 self.expanded.findings.push(finding);
             }
         }
@@ -155,11 +164,11 @@ impl Expander<'_> {
 
     /// The stand-in for an item that has no result at all. It is named after the place of the
     /// declaration, and comes before everything that would have run after the real item.
-    fn failed_item(&self, error: &Diagnostic, context: Context<'_>, work: &mut Work) -> Item {
+    fn stand_in_for_item(&self, error: &Diagnostic, context: Context<'_>, work: &mut Work) -> Item {
         let sources = context.scope.sources;
         let span = self.declaration.span;
         let mut spec = bare_noop(sources.place(span), span);
-        stand_in(&mut spec, Some(&one_line(error, sources)), false);
+        make_failing_stand_in(&mut spec, &one_line(error, sources));
 
         let links = links_to_successors(self.body, context.scope, work);
         Item { links, ..Item::new(ItemResult::Failure(spec)) }
@@ -226,10 +235,11 @@ impl Filler<'_> {
         }
 
         let evaluated = self.context.scope.value(form, self.work);
-        let targets = match self.ok_or_report(evaluated) {
-            None | Some((None | Some(Value::None), _)) => return,
-            Some((Some(Value::List(targets)), _)) => targets,
-            Some((Some(target), _)) => vec![target],
+        let Some((value, _taint)) = self.ok_or_report(evaluated) else { return };
+        let targets = match value {
+            None | Some(Value::None) => return,
+            Some(Value::List(targets)) => targets,
+            Some(target) => vec![target],
         };
         for target in targets {
             match Target::parse(&target, form.span) {
@@ -253,6 +263,7 @@ impl Filler<'_> {
         }
         let (mut spec, has_invalid_field) = read?;
 
+        // The filled fields are plain strings, so the resource must be told that they are private.
         if !self.taint.secrets.is_empty() && kind.name() == value::VALUE {
             value::mark_secret(kind, &mut spec.fields);
         } else if self.has_private_content(kind.name(), Consumer::Resource) {
@@ -267,11 +278,12 @@ impl Filler<'_> {
         }
 
         self.seal_private_fields(kind, &mut spec);
-        self.stand_in_unless_ready(&mut spec);
+        self.replace_with_stand_in_if_needed(&mut spec);
         Some(spec)
     }
 
-    /// Seals the tainted fields that an export publishes.
+    /// Marks the private fields that an export publishes as *sealed*: only the hosts that the
+    /// export names may read them.
     fn seal_private_fields(&mut self, kind: &Kind, spec: &mut ResourceSpec) {
         for TaintedField { field, consumer, span, taint } in &self.tainted_fields {
             let Some(export) = &spec.export else { return };
@@ -284,14 +296,14 @@ impl Filler<'_> {
     }
 
     /// Turns a resource into a stand-in if it has an error, or if it reads an unknown value.
-    fn stand_in_unless_ready(&self, spec: &mut ResourceSpec) {
+    fn replace_with_stand_in_if_needed(&self, spec: &mut ResourceSpec) {
         if let Some(error) = self.sink.found.iter().find(|finding| finding.is_error()) {
-            stand_in(spec, Some(&one_line(error, self.context.scope.sources)), false);
+            make_failing_stand_in(spec, &one_line(error, self.context.scope.sources));
         } else if self.taint.is_unknown {
             let outputs = Taint { outputs: self.taint.outputs.clone(), ..Taint::default() };
             let reason =
                 (!self.context.is_preview).then(|| format!("it waits for {}", outputs.names()));
-            stand_in(spec, reason.as_deref(), true);
+            make_waiting_stand_in(spec, reason.as_deref());
         }
     }
 
@@ -321,11 +333,14 @@ impl Filler<'_> {
         self.add_field_findings(read_findings.found, body);
         let mut rule = read?;
 
-        // In a site, a rule that gathers claims its exports only with an explicit `final`.
+        // `last` is the key `final`, which hides the selected exports from later rules. In a site,
+        // it is off by default for a rule that gathers its exports into a single resource.
         if rule.gather.is_some() && body.field("final").is_none() {
             rule.last = false;
         }
 
+        // The bindings are those values of the site. If one is tainted, no message may show the
+        // results of the rule.
         self.bindings.is_hidden = !self.taint.is_empty();
         self.bindings.is_private = match &rule.gather {
             Some(gather) => {
@@ -360,7 +375,7 @@ impl Filler<'_> {
     fn fill_use_name(&mut self, role: &Role, body: &TemplatedBody) -> Option<String> {
         let Some(form) = body.field("name") else { return Some(role.name.clone()) };
         let evaluated = self.context.scope.value(form, self.work);
-        let (name, _) = self.ok_or_report(evaluated)?;
+        let (name, _taint) = self.ok_or_report(evaluated)?;
         match name {
             None => Some(role.name.clone()),
             Some(number @ (Value::Int(_) | Value::Float(_))) => Some(number.into_text()),
@@ -378,7 +393,7 @@ impl Filler<'_> {
         let scope = self.context.scope;
         let mut params = Names::default();
         if scope.dialect == Dialect::Site3 && body.field("name").is_none() {
-            // The name of the role is only a default.
+            // The name of the role is only a default, so a variable called `name` overrules it.
             params.overruled.push("name".to_owned());
         }
         params.set("name", Ok((Some(Arc::new(Value::Str(name.to_owned()))), Taint::default())));
@@ -390,6 +405,7 @@ impl Filler<'_> {
             let evaluated = scope.value(form, self.work);
             let Some((Some(value), taint)) = self.ok_or_report(evaluated) else { continue };
 
+            // Only a value without secrets and outputs is checked against its declaration.
             if let Some(declared) = role.params.get(key)
                 && taint.is_empty()
             {

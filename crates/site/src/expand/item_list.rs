@@ -29,6 +29,10 @@ impl ItemList {
         self.own.push(item);
     }
 
+    pub(super) fn reserve_exact(&mut self, additional: usize) {
+        self.own.reserve_exact(additional);
+    }
+
     /// Appends items without copying them.
     pub(super) fn share(&mut self, items: Arc<[Item]>) {
         self.shared.push(SharedItems { position: self.own.len(), items });

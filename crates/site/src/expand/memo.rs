@@ -92,7 +92,7 @@ impl Memo {
 
         self.version += 1;
         // A preview keeps the programs of all hosts, so it has none to update.
-        let last = self.last.take().filter(|_| host.private.is_some());
+        let last = self.last.take().filter(|_| !host.is_preview());
         let patched = last.and_then(|last| last.patch(walk, self.last_checked.as_mut()?));
         let assembled = patched.unwrap_or_else(|| {
             self.undo = Arc::new(undo_policy::policy(walk));
@@ -170,7 +170,10 @@ impl CacheSlot<'_> {
                 Some(good),
             )
         } else {
-            let waits = |item: &Item| matches!(&item.result, ItemResult::Resource(spec) if spec.is_stand_in());
+            let waits = |item: &Item| match &item.result {
+                ItemResult::Resource(spec) => spec.is_stand_in(),
+                _ => false,
+            };
             let is_good = fresh.error().is_none() && !fresh.items.iter().any(waits);
             let fresh = Arc::new(fresh);
             (fresh.clone(), (is_good && !context.is_preview).then_some(fresh))

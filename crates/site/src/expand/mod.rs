@@ -251,6 +251,13 @@ pub struct Host<'a> {
     pub private: Option<&'a Private>,
 }
 
+impl Host<'_> {
+    /// Whether the site is expanded without the host's secrets and outputs, as in `quorate plan`.
+    fn is_preview(&self) -> bool {
+        self.private.is_none()
+    }
+}
+
 /// The secrets and the outputs of a host.
 #[derive(Clone, Default)]
 pub struct Private {

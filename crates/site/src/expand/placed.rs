@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::declaration::Declaration;
 use super::evaluate::{Names, Scope};
 use super::expanded::{Expanded, ItemResult};
+use super::role::RoleIndex;
 use super::values::HostValues;
 use super::{OUTPUT, Source};
 use quorate_base::diag::Diagnostic;
@@ -13,9 +14,15 @@ use quorate_base::ident::ResourceId;
 use quorate_engine::graph::PackageOrder;
 use quorate_template::{Dialect, Work};
 
+/// The index of a frame in [`Walk::frames`].
+pub(super) type FrameIndex = usize;
+
+/// The frame of the site itself, which contains all others.
+pub(super) const SITE_FRAME: FrameIndex = 0;
+
 impl Walk<'_> {
     /// The names that the templates of a frame can read.
-    pub(super) fn scope(&self, frame: usize) -> Scope<'_> {
+    pub(super) fn scope(&self, frame: FrameIndex) -> Scope<'_> {
         let Frame { params, outputs, role, .. } = &self.frames[frame];
         Scope {
             role: &self.source.roles[*role].name,
@@ -32,7 +39,7 @@ impl Walk<'_> {
         let mut seen = BTreeSet::new();
         for frame in &self.frames {
             let name = &self.source.roles[frame.role].name;
-            if matches!(frame.parent, Some(Parent { frame: 0, .. })) && seen.insert(name) {
+            if matches!(frame.parent, Some(Parent { frame: SITE_FRAME, .. })) && seen.insert(name) {
                 names.push(name.clone());
             }
         }
@@ -40,16 +47,16 @@ impl Walk<'_> {
     }
 
     /// The name of a use, as `role:` writes it. Empty for the site.
-    pub(super) fn path(&self, frame: usize) -> String {
+    pub(super) fn path(&self, frame: FrameIndex) -> String {
         let Frame { role, name, .. } = &self.frames[frame];
         let role = &self.source.roles[*role].name;
         if role == name { role.clone() } else { format!("{role}/{name}") }
     }
 
     /// The ID of a resource in the graph. The name of an output starts with its role.
-    pub(super) fn qualified_id(&self, frame: usize, id: &ResourceId) -> ResourceId {
+    pub(super) fn qualified_id(&self, frame: FrameIndex, id: &ResourceId) -> ResourceId {
         let outputs = &self.source.roles[self.frames[frame].role].outputs;
-        if frame > 0 && id.kind() == OUTPUT && outputs.contains(id.name()) {
+        if frame != SITE_FRAME && id.kind() == OUTPUT && outputs.contains(id.name()) {
             return ResourceId::new(OUTPUT, format!("{}/{}", self.output_prefix(frame), id.name()));
         }
         id.clone()
@@ -57,7 +64,7 @@ impl Walk<'_> {
 
     /// The start of the names of a frame's outputs. Parameters can make uses with the same name
     /// differ, so a role with parameters also names the uses around it.
-    pub(super) fn output_prefix(&self, frame: usize) -> String {
+    pub(super) fn output_prefix(&self, frame: FrameIndex) -> String {
         let Frame { role, parent, .. } = &self.frames[frame];
         match parent {
             Some(Parent { frame: outer @ 1.., .. })
@@ -93,7 +100,7 @@ impl Walk<'_> {
 /// Adds the places at which the roles around a finding are used.
 pub(super) fn with_role_backtrace(
     walk: &Walk<'_>,
-    mut frame: usize,
+    mut frame: FrameIndex,
     mut found: Diagnostic,
 ) -> Diagnostic {
     while let Some(Parent { frame: outer, placed }) = walk.frames[frame].parent {
@@ -106,7 +113,7 @@ pub(super) fn with_role_backtrace(
 
 /// The site, or one use of a role.
 pub(super) struct Frame {
-    pub(super) role: usize,
+    pub(super) role: RoleIndex,
     /// The name of the use.
     pub(super) name: String,
     /// `None` for the site.
@@ -119,7 +126,7 @@ pub(super) struct Frame {
 #[derive(Clone, Copy)]
 pub(super) struct Parent {
     /// The frame that contains the use.
-    pub(super) frame: usize,
+    pub(super) frame: FrameIndex,
     /// The index of the use's declaration in [`Walk::placed`].
     pub(super) placed: usize,
 }
@@ -127,10 +134,10 @@ pub(super) struct Parent {
 /// A declaration that applies to the host, with its result.
 pub(super) struct Placed<'s> {
     pub(super) declaration: &'s Declaration,
-    pub(super) frame: usize,
+    pub(super) frame: FrameIndex,
     pub(super) expanded: Arc<Expanded>,
     /// For the use of a role, the frame of each item.
-    pub(super) inner_frames: Vec<Option<usize>>,
+    pub(super) inner_frames: Vec<Option<FrameIndex>>,
 }
 
 /// All declarations of a host.
@@ -140,7 +147,9 @@ pub(super) struct Walk<'s> {
     pub(super) frames: Vec<Frame>,
     pub(super) placed: Vec<Placed<'s>>,
     /// The declarations that `hosts` has left out, each with its frame.
-    pub(super) skipped: Vec<(&'s Declaration, usize)>,
+    pub(super) skipped: Vec<(&'s Declaration, FrameIndex)>,
+    /// The host's budget of time and memory.
     pub(super) work: Work,
+    /// How many items all placed declarations have together.
     pub(super) item_count: usize,
 }

@@ -6,8 +6,8 @@
 //! [`super::read_role`]. No host is known yet, so templates are compiled but not evaluated.
 //! [`Source::for_host`] is the next step.
 //!
-//! A *finding* is an error or a warning. Most errors do not stop the compilation, so that the user
-//! sees as many as possible in one run.
+//! A *finding* is an error or a warning. Most errors do not stop the compilation: the reader adds
+//! them to its `sink` and continues, so that the user sees as many as possible in one run.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, LazyLock};
@@ -16,7 +16,7 @@ use super::assertions::ASSERT;
 use super::ends::Index;
 use super::files::Files;
 use super::reader::{Reader, find};
-use super::role::{Role, role_files};
+use super::role::{Role, SITE_ROLE, role_files};
 use super::values::{Override, Variables};
 use super::{Reading, Roles, Source, undo_keys};
 use crate::yaml::findings::Findings;
@@ -33,7 +33,9 @@ impl Source {
     /// file among `files`.
     pub fn read(name: &str, text: String, files: Arc<dyn Files>, roles: Roles) -> Reading {
         let mut reader = Reader::new(&*files);
-        reader.checks_copied_files = roles != Roles::Used;
+        // A file that a resource copies with `source` may contain `{{ … }}` by mistake. Searching
+        // all such files takes time, so it is done only when the caller asks for a review.
+        reader.checks_copied_files = matches!(roles, Roles::Reviewed | Roles::All);
 
         let header = reader.read_graph_file(name, text, roles);
         reader.finish(header, files.clone())
@@ -45,6 +47,7 @@ pub(super) struct SiteHeader {
     /// The value of the key `graph`.
     pub(super) name: String,
     pub(super) variables: Variables,
+    /// The entries of `overrides`, which change variables for some hosts.
     pub(super) overrides: Vec<Override>,
 }
 
@@ -76,13 +79,17 @@ impl Reader<'_> {
         let (variables, mut overrides) = self.read_variables_and_overrides(entries)?;
 
         // Reading the declarations also compiles each role that they use. A role from the last
-        // deploy can be reused only if the language, the variables and the groups are the same.
+        // deploy can be reused only if the language, the variable names and the groups are equal.
         self.discard_cached_roles_if_outdated();
-        self.roles[0] = Arc::new(self.read_declarations(Role::default(), entries));
-        self.add_puppet_node_blocks(language.span);
+        self.roles[SITE_ROLE] = Arc::new(self.read_declarations(Role::default(), entries));
 
-        // The templates decide which secrets are maps. The agent reads no unused role, so this
-        // must be settled before any such role is read.
+        // With `puppet: {nodes: true}`, hosts also apply the `node NAME { … }` blocks of Puppet's
+        // manifests. The warning that this key is missing has no line of its own to point at.
+        let start_of_site = language.span;
+        self.add_puppet_node_blocks(start_of_site);
+
+        // A secret counts as a map if a template reads it by a key, as in `vars.vault.password`.
+        // The agent reads no unused role, so the templates of such roles must not count.
         self.mark_secret_maps(&variables, &mut overrides);
 
         // After an error, a role or a variable may only seem to be unused.
@@ -97,8 +104,10 @@ impl Reader<'_> {
 
     /// Reads the value of `language`, and reports a version that is not supported.
     fn read_language(&mut self, language: &Node) -> Option<Dialect> {
+        // Quotes are ignored, so `language: "3"` is valid too.
+        let as_unquoted = true;
         if let Data::Scalar { text, .. } = &language.data
-            && let Some(Value::Int(version)) = Value::of_scalar(text, true, self.dialect)
+            && let Some(Value::Int(version)) = Value::of_scalar(text, as_unquoted, self.dialect)
             && let Some(dialect) = Dialect::of_site(version)
         {
             return Some(dialect);
@@ -131,13 +140,15 @@ impl Reader<'_> {
 
         for name in names {
             self.read_role(&name, Span::default());
-            if let Some(file) = role_files(&name).iter().find_map(|path| self.texts.get(path)) {
+            if let Some(file) = role_files(&name).iter().find_map(|path| self.file_spans.get(path))
+            {
                 let warning = Diagnostic::warning(*file, format!("nothing uses the role {name}"));
                 self.sink.add(warning.with_help(format!("add `- role: {name}` under `roles`")));
             }
         }
     }
 
+    /// Warns about each variable that the site declares, but never reads.
     fn warn_about_unread_variables(&mut self, variables: &Variables) {
         for (name, variable) in variables {
             if self.read_variables.contains(name) || variable.is_inherited {
@@ -151,6 +162,10 @@ impl Reader<'_> {
 
     /// Builds the [`Source`], and runs the checks that need all files. The result has the site only
     /// if neither the compilation nor these checks have found an error.
+    ///
+    /// An *export mistake* is an error in the `export` of a resource, found without knowing whether
+    /// any host has that resource. Only `quorate check` rejects a site for it, because an agent
+    /// must still run a stored site that has such a mistake in a role for other hosts.
     pub(super) fn finish(self, header: Option<SiteHeader>, files: Arc<dyn Files>) -> Reading {
         let mut sink = self.sink;
         let sources = Arc::new(self.sources);
@@ -193,7 +208,7 @@ impl Reader<'_> {
     }
 }
 
-/// Runs the checks that look across files, such as whether the end of an edge is declared anywhere.
+/// Runs the checks that look across files, such as whether the target of an `after` exists.
 fn check_whole_site(site: &mut Source, sink: &mut Findings) {
     // The site remembers these warnings, so that they are not repeated for each host.
     site.warnings = site.lint();
@@ -201,10 +216,13 @@ fn check_whole_site(site: &mut Source, sink: &mut Findings) {
         sink.add(warning.clone());
     }
 
+    // An invalid variable or parameter is reported only if some declaration depends on it.
     site.check_referenced_values(sink);
     site.check_link_targets(sink);
-    for exposure in site.warnings_about_secrets_chosen_by_facts() {
-        sink.add(exposure);
+
+    // A host can report false facts, so a fact should not decide who receives a secret.
+    for warning in site.warnings_about_secrets_chosen_by_facts() {
+        sink.add(warning);
     }
 }
 

@@ -20,7 +20,7 @@ impl Reader<'_> {
         let alignment = self.reuse.as_mut().map_or(1, |reuse| reuse.alignment(path));
         let start = self.sources.add_aligned(&self.files.shown(path), text, alignment);
         let span = Span { start, end: start + length, line: 1, column: 1 };
-        self.texts.insert(path.to_owned(), span);
+        self.file_spans.insert(path.to_owned(), span);
         span
     }
 
@@ -99,7 +99,7 @@ impl Reader<'_> {
     }
 
     pub(super) fn try_load(&mut self, path: &str) -> Result<Span, String> {
-        let span = match self.texts.get(path) {
+        let span = match self.file_spans.get(path) {
             Some(span) => *span,
             None => self.read_text(path)?,
         };
@@ -130,7 +130,7 @@ impl Includes for Reader<'_> {
     }
 
     fn text_of(&mut self, path: &str) -> Option<(String, Span)> {
-        if !self.texts.contains_key(path) {
+        if !self.file_spans.contains_key(path) {
             self.files.read(path).ok()?;
         }
         let file = self.load(path, self.template)?;

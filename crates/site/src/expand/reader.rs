@@ -45,7 +45,7 @@ pub(super) struct Reader<'a> {
     /// The roles whose files are being read.
     pub(super) open_roles: Vec<String>,
     /// The span of the whole text of each file that was read.
-    pub(super) texts: BTreeMap<String, Span>,
+    pub(super) file_spans: BTreeMap<String, Span>,
     pub(super) paths: BTreeSet<String>,
     pub(super) reuse: Option<Reuse<'a>>,
 }
@@ -73,7 +73,7 @@ impl<'a> Reader<'a> {
             known_roles: BTreeMap::new(),
             role_folders: None,
             open_roles: Vec::new(),
-            texts: BTreeMap::new(),
+            file_spans: BTreeMap::new(),
             paths: BTreeSet::new(),
             reuse: None,
         }

@@ -65,7 +65,7 @@ pub(super) fn check_who_may_read(walk: &Walk<'_>, program: &Program, sink: &mut 
     let search = Search { program, inputs, senders, files: OnceCell::new() };
 
     // Programs in mcl load as they are.
-    let scripts = walk.placed.iter().filter(|placed| placed.declaration.script().is_some());
+    let scripts = walk.placed.iter().filter(|placed| placed.declaration.is_mcl());
     let items = scripts.flat_map(|placed| placed.expanded.items.iter());
     let of_mcl: HashSet<&ResourceId> = items.filter_map(|item| item.result.resource_id()).collect();
 

@@ -113,6 +113,16 @@ pub(super) fn bare_noop(name: String, span: Span) -> ResourceSpec {
     }
 }
 
+/// Turns a resource with an error into a stand-in that fails with this message.
+pub(super) fn make_failing_stand_in(spec: &mut ResourceSpec, error: &str) {
+    stand_in(spec, Some(error), false);
+}
+
+/// Turns a resource that reads an unknown value into a stand-in, which a dry run does not fail.
+pub(super) fn make_waiting_stand_in(spec: &mut ResourceSpec, reason: Option<&str>) {
+    stand_in(spec, reason, true);
+}
+
 /// Keeps a resource from running with its present fields. A preview has no reason to show.
 pub(super) fn stand_in(spec: &mut ResourceSpec, why: Option<&str>, waits: bool) {
     let like = spec.built.of(&spec.fields).cloned();

@@ -188,7 +188,8 @@ impl Source {
 }
 
 impl Reader<'_> {
-    /// Call this before the first role, when the variables and the groups are known.
+    /// Drops the roles of the last site if the language, the names of the variables or the groups
+    /// differ. Call this before the first role, when the variables and the groups are known.
     pub(super) fn discard_cached_roles_if_outdated(&mut self) {
         let Some(reuse) = &mut self.reuse else { return };
         let groups = self.groups.iter().map(|(name, it)| (name.clone(), it.patterns.clone()));
@@ -269,7 +270,7 @@ impl Reader<'_> {
 
     /// Counts the results that a kept role could not repeat. None of them may grow.
     fn other_results(&self) -> [usize; 4] {
-        let reindented_texts = self.sources.texts().count() - self.texts.len();
+        let reindented_texts = self.sources.texts().count() - self.file_spans.len();
         [
             self.sink.found.len(),
             self.sink.errors,
@@ -300,7 +301,7 @@ impl Reader<'_> {
             open_roles: _,
             // A kept role loads its texts again, and changes none of the others.
             sources: _,
-            texts: _,
+            file_spans: _,
             export_mistakes: _,
             roles: _,
             known_roles: _,

@@ -9,6 +9,12 @@ use quorate_base::spec::UndoWhen;
 /// The names that the file of a role can have. The first one wins.
 const ROLE_FILES: [&str; 2] = ["role.yaml", "role.mcl"];
 
+/// The index of a role in [`super::Source::roles`].
+pub(super) type RoleIndex = usize;
+
+/// The declarations of the graph file itself are stored like a role, and come first.
+pub(super) const SITE_ROLE: RoleIndex = 0;
+
 /// A role, or the site itself.
 #[derive(Default)]
 pub(super) struct Role {

@@ -7,6 +7,10 @@
 //! A *frame* is the site itself or one use of a role, with the parameters and the outputs that its
 //! templates can read. A role that is used twice has two frames. An *output* is a resource whose
 //! value other declarations of the same frame read as `outputs.NAME`.
+//!
+//! The result is a [`Walk`]: all frames of the host, and a flat list of *placed* declarations. A
+//! [`Placed`] is a declaration in one frame, together with its [`Expanded`] result. That result is
+//! a list of *items*: normally one, or one for each element of `for_each`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,26 +24,33 @@ use super::form::hash;
 use super::limits::{ITEM_BYTES, RESOURCES_MAX, too_many};
 use super::mcl::script::Script;
 use super::memo::{CacheSlot, Memo};
-use super::placed::{Frame, Parent, Placed, Walk};
+use super::placed::{Frame, FrameIndex, Parent, Placed, SITE_FRAME, Walk};
+use super::role::{RoleIndex, SITE_ROLE};
 use super::values::with_defaults;
 use super::{Host, OUTPUT, Source};
 use quorate_base::diag::{Diagnostic, Span};
 use quorate_engine::graph::ResourceSpec;
-use quorate_kinds::kind::private;
+use quorate_kinds::kind::private as private_field;
 use quorate_template::{Value, Work};
 
 /// How many items all declarations of a host can have together. Edges, uses of roles and equal
 /// declarations count too, so this leaves room for them.
 const ITEMS_MAX: usize = 3 * RESOURCES_MAX;
 
+/// The cost of visiting one declaration. A host has a single budget ([`Work`]) for time and memory,
+/// so this time is charged like a number of bytes.
+const DECLARATION_COST: usize = ITEM_BYTES / 8;
+
 impl Source {
     /// Expands all declarations that apply to a host. An error in a declaration stays in its
     /// result, so the walk itself fails only if it cannot compute the variables, or at a limit.
     pub(super) fn walk(&self, host: Host<'_>, memo: &mut Memo) -> Result<Walk<'_>, Diagnostic> {
         let mut work = Work::default();
+        // `assumed_terms` is normally empty. To show the effect of a typo in `hosts` or `groups`,
+        // a check lists the misspelt name there, and the name then counts as a match.
         let values = self.values_of(host, &memo.assumed_terms, &mut work)?;
         let site = Frame {
-            role: 0,
+            role: SITE_ROLE,
             name: String::new(),
             parent: None,
             params: Names::default(),
@@ -56,17 +67,17 @@ impl Source {
         };
 
         memo.mcl.begin_walk();
-        walk.visit_frame(0, String::new(), host, memo)?;
+        walk.visit_frame(SITE_FRAME, String::new(), host, memo)?;
         Ok(walk)
     }
 }
 
 /// A declaration that uses a role, and whose frames have not been visited yet.
 struct PendingUse {
-    /// The index of the used role in the site.
-    role: usize,
+    role: RoleIndex,
     /// The position of the declaration in its own role.
     position: usize,
+    /// The frame that contains the declaration, and its index in [`Walk::placed`].
     parent: Parent,
 }
 
@@ -75,7 +86,7 @@ impl Walk<'_> {
     /// identifies the frame from one expansion to the next.
     fn visit_frame(
         &mut self,
-        frame: usize,
+        frame: FrameIndex,
         memo_key: String,
         host: Host<'_>,
         memo: &mut Memo,
@@ -83,8 +94,9 @@ impl Walk<'_> {
         let role = &self.source.roles[self.frames[frame].role];
         let mut cache = memo.take_frame(&memo_key, role);
 
-        let mut uses = Vec::new();
+        let mut pending_uses = Vec::new();
         for (position, declaration) in role.declarations.iter().enumerate() {
+            // The selector is the declaration's key `hosts`.
             if let Some(selector) = &declaration.selector
                 && !selector.selects(host.me, &self.values.groups, &memo.assumed_terms)
             {
@@ -94,6 +106,7 @@ impl Walk<'_> {
             }
 
             let expanded = match &declaration.body {
+                // A resource without templates was already expanded when the site was compiled.
                 Body::Fixed(expanded) => expanded.clone(),
                 Body::Mcl(script) => self.expand_script(script, frame, &memo_key, host, memo),
                 Body::Templated(body) => {
@@ -102,10 +115,11 @@ impl Walk<'_> {
             };
             self.count_against_limits(&expanded, declaration.span)?;
 
-            match (declaration.kind, expanded.items.first().map(|item| &item.result)) {
+            let first_result = expanded.items.first().map(|item| &item.result);
+            match (declaration.kind, first_result) {
                 (DeclarationKind::Use(role), _) => {
                     let parent = Parent { frame, placed: self.placed.len() };
-                    uses.push(PendingUse { role, position, parent });
+                    pending_uses.push(PendingUse { role, position, parent });
                 }
                 // Outputs are the first declarations of a role, so the others can read them.
                 (DeclarationKind::Resource(kind), Some(ItemResult::Resource(spec)))
@@ -118,7 +132,7 @@ impl Walk<'_> {
             self.placed.push(Placed { declaration, frame, expanded, inner_frames: Vec::new() });
         }
 
-        for pending in uses {
+        for pending in pending_uses {
             self.visit_use(pending, &memo_key, host, memo)?;
         }
         memo.store_frame(memo_key, role, cache);
@@ -134,19 +148,22 @@ impl Walk<'_> {
         memo: &mut Memo,
     ) -> Result<(), Diagnostic> {
         let PendingUse { role, position, parent } = pending;
-        let declaration = self.placed[parent.placed].declaration;
-        let expanded = self.placed[parent.placed].expanded.clone();
+        let placed_use = &self.placed[parent.placed];
+        let declaration = placed_use.declaration;
+        let expanded = placed_use.expanded.clone();
 
         let mut seen_names = BTreeSet::new();
         for (index, item) in expanded.items.iter().enumerate() {
             let ItemResult::Use { name, params, puppet_resources } = &item.result else {
                 // This item has failed, so it has no frame.
-                self.placed[parent.placed].inner_frames.push(None);
+                self.record_inner_frame(parent, None);
                 continue;
             };
 
             let frame = self.add_frame(role, name, params, parent);
-            self.placed[parent.placed].inner_frames.push(Some(frame));
+            self.record_inner_frame(parent, Some(frame));
+
+            // A role that is a Puppet class has no declarations, so its use brings the resources.
             if let Some(expanded) = puppet_resources.clone() {
                 self.placed.push(Placed { declaration, frame, expanded, inner_frames: Vec::new() });
             }
@@ -161,9 +178,20 @@ impl Walk<'_> {
         Ok(())
     }
 
+    /// Records the frame of the next item of a use, so that the assembly can find its resources.
+    fn record_inner_frame(&mut self, parent: Parent, frame: Option<FrameIndex>) {
+        self.placed[parent.placed].inner_frames.push(frame);
+    }
+
     /// Adds the frame for one use of a role, and returns its index. A parameter that is not among
     /// `given` gets its default.
-    fn add_frame(&mut self, role: usize, name: &str, given: &Names, parent: Parent) -> usize {
+    fn add_frame(
+        &mut self,
+        role: RoleIndex,
+        name: &str,
+        given: &Names,
+        parent: Parent,
+    ) -> FrameIndex {
         let compiled = &self.source.roles[role];
         let scope = Scope { role: &compiled.name, ..self.values.scope(self.source) };
         let params = with_defaults(&compiled.params, given.clone(), scope, &mut self.work);
@@ -183,7 +211,7 @@ impl Walk<'_> {
         &mut self,
         declaration: &Declaration,
         body: &TemplatedBody,
-        frame: usize,
+        frame: FrameIndex,
         host: Host<'_>,
         mut cache: CacheSlot<'_>,
     ) -> Arc<Expanded> {
@@ -197,17 +225,16 @@ impl Walk<'_> {
             return cached;
         }
 
-        let context =
-            Context { source: self.source, role, scope, is_preview: host.private.is_none() };
+        let context = Context { source: self.source, role, scope, is_preview: host.is_preview() };
         let fresh = expand_declaration(declaration, body, context, &mut self.work);
         cache.store(inputs, fresh, context)
     }
 
-    /// Evaluates a role that is written in mcl. Such roles have a cache of their own.
+    /// Evaluates a role in mcl, the language of mgmt. Such roles have a cache of their own.
     fn expand_script(
         &mut self,
         script: &Script,
-        frame: usize,
+        frame: FrameIndex,
         memo_key: &str,
         host: Host<'_>,
         memo: &mut Memo,
@@ -218,7 +245,7 @@ impl Walk<'_> {
             source: self.source,
             role: &self.source.roles[self.frames[frame].role],
             scope: self.scope(frame),
-            is_preview: host.private.is_none(),
+            is_preview: host.is_preview(),
         };
         let expanded =
             memo.mcl.expand(script, (memo_key, self.output_prefix(frame)), context, &mut work);
@@ -229,8 +256,8 @@ impl Walk<'_> {
     /// Counts the result of a declaration, and fails if the site has become too large.
     fn count_against_limits(&mut self, expanded: &Expanded, span: Span) -> Result<(), Diagnostic> {
         self.item_count += expanded.items.len();
-        // Even a declaration without a result takes time.
-        self.work.keep(ITEM_BYTES / 8);
+        // Charge the budget even for a declaration without items, because it takes time too.
+        self.work.keep(DECLARATION_COST);
 
         let error = if self.item_count > ITEMS_MAX {
             too_many(span, RESOURCES_MAX, "resources")
@@ -242,19 +269,25 @@ impl Walk<'_> {
         Err(error.with_help("use shorter loops and smaller texts"))
     }
 
-    /// Lets the templates of a frame read an output. They get a placeholder in a preview, and as
-    /// long as the output has no value.
-    fn add_output(&mut self, frame: usize, spec: &ResourceSpec, host: Host<'_>) {
+    /// Lets the templates of a frame read an output. They get the placeholder `<output NAME>` in a
+    /// preview, and as long as the output has no value.
+    fn add_output(&mut self, frame: FrameIndex, spec: &ResourceSpec, host: Host<'_>) {
         let id = self.qualified_id(frame, &spec.id);
-        let last_value = host.private.and_then(|private| private.outputs.get(&id)).cloned();
-        let is_private = match private::declared(&spec.fields) {
+        let host_state = host.private;
+        let last_value = host_state.and_then(|state| state.outputs.get(&id)).cloned();
+
+        // A private output is protected like a secret. The resource's field `private` decides, and
+        // without that field the host does.
+        let is_private = match private_field::declared(&spec.fields) {
             Some(declared) => declared,
-            None => host.private.is_some_and(|private| private.private_outputs.contains(&id)),
+            None => host_state.is_some_and(|state| state.private_outputs.contains(&id)),
         };
 
-        // The stamp tells a plan that the value may have changed. The field `private` does not
-        // change the value, so it is left out.
-        let fields = Vec::from_iter(spec.fields.iter().filter(|(key, _)| *key != private::KEY));
+        // The taint follows the value into each field that reads it. A plan has only the
+        // placeholder, so the stamp tells it whether the real value may have changed. The field
+        // `private` does not change the value, so it is left out of the stamp.
+        let fields =
+            Vec::from_iter(spec.fields.iter().filter(|(key, _)| *key != private_field::KEY));
         let taint = Taint {
             outputs: BTreeSet::from([id]),
             has_private_output: is_private,

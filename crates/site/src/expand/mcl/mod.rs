@@ -27,7 +27,7 @@ use super::files::Files;
 use super::form::{Form, Shape, hash};
 use super::read::SiteHeader;
 use super::reader::{Reader, find};
-use super::role::Role;
+use super::role::{Role, SITE_ROLE};
 use super::values::{Definition, Variable};
 use super::{Reading, Source};
 use crate::mcl::{self, Input, Loader, METADATA, Metadata};
@@ -48,7 +48,7 @@ impl Source {
         let mut reader = Reader::new(&*files);
         reader.dialect = Dialect::Site3;
         let main = main.map_or_else(|| reader.metadata("").main, str::to_owned);
-        reader.roles[0] = Arc::new(reader.mcl_role(Role::default(), &main)?);
+        reader.roles[SITE_ROLE] = Arc::new(reader.mcl_role(Role::default(), &main)?);
         let header =
             SiteHeader { name: name.to_owned(), variables: BTreeMap::new(), overrides: Vec::new() };
         Ok(reader.finish(Some(header), files.clone()))

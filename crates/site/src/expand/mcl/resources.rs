@@ -188,7 +188,7 @@ impl Maker<'_, '_> {
             let why = format!("it waits for {}", listed(live.chain(outputs)));
             let runs = !self.world.context.is_preview || self.mode == Mode::DryRun;
             spec.fields.extend(untyped);
-            resource::stand_in(&mut spec, runs.then_some(&why), true);
+            resource::make_waiting_stand_in(&mut spec, runs.then_some(&why));
         }
         let is_clean = is_known && sink.found.is_empty();
         sink.found.into_iter().for_each(|found| self.report_about(resource, found));

@@ -193,7 +193,7 @@ impl<'w> Guesses<'w> {
             }
         }
 
-        let has_mcl = all.iter().any(|placed| placed.declaration.script().is_some());
+        let has_mcl = all.iter().any(|placed| placed.declaration.is_mcl());
         let is_in_mcl =
             has_mcl && spans.iter().any(|span| !involved.iter().any(|it| covers(it, *span)));
         if is_in_mcl || involved.iter().any(|placed| self.decide_structure(placed)) {

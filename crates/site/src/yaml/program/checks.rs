@@ -38,8 +38,8 @@ pub(crate) struct CheckedProgram {
 }
 
 impl CheckedProgram {
-    /// Whether [`check_across_resources`] would find nothing in `new` either. That is so if only fields differ,
-    /// and each changed resource still has its object to itself.
+    /// Whether [`check_across_resources`] would find nothing in `new` either. That is so if only
+    /// fields differ, and each changed resource still has its object to itself.
     pub(crate) fn also_holds_for(&self, kinds: &[&Kind], new: &Program) -> bool {
         let old = &*self.program;
         old.resources.len() == new.resources.len()
