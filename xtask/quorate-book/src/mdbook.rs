@@ -167,7 +167,7 @@ impl Recorded {
         for item in items.as_array_mut().into_iter().flatten() {
             let Some(chapter) = item.get_mut("Chapter") else { continue };
             let old = chapter["source_path"].as_str().zip(chapter["content"].as_str());
-            if let Some(text) = old.map(|(path, old)| self.texts.of(path, old)) {
+            if let Some(text) = old.map(|(path, old)| self.texts.render_page(path, old)) {
                 chapter["content"] = text.into();
             }
             if let Some(below) = chapter.get_mut("sub_items") {
@@ -188,7 +188,7 @@ impl Preprocessor for Recorded {
             let BookItem::Chapter(chapter) = item else { return };
             let path = chapter.source_path.as_ref().map(|path| path.to_string_lossy());
             if let Some(path) = path {
-                chapter.content = self.texts.of(&path, &chapter.content);
+                chapter.content = self.texts.render_page(&path, &chapter.content);
             }
         });
         Ok(book)

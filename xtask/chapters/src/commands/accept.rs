@@ -14,7 +14,7 @@ use crate::document::{Action, Chapter, Making, edit, printable, problem};
 use crate::judge::accept::{self, hidden, renew};
 use crate::judge::{Policy, Stop, compare, diff};
 use crate::project::{Page, Project, documents, examples, git, inputs, records};
-use crate::record::{self, Files, Observed};
+use crate::record::{self, ChapterResult, Files};
 use crate::render::plain;
 use lab::paths::Exit;
 
@@ -111,8 +111,8 @@ fn accept_page(
     note(options, &format!("{}: checking the result", chapter.name));
     let policy = Policy { stop: Stop::Never, is_strict, ..Policy::default() };
     let trial = trial::run(project, &page, options, &policy, |_| Ok(()))?;
-    report::warnings(project, &trial.warnings);
-    report::drifts(project, "a check still fails: ", &trial.drifts);
+    report::print_warnings(project, &trial.warnings);
+    report::print_drifts(project, "a check still fails: ", &trial.drifts);
     Ok(trial.drifts.is_empty())
 }
 
@@ -127,13 +127,17 @@ fn observe(
 ) -> anyhow::Result<Trial> {
     let chapter = &page.chapter;
     accept::long_waits(chapter, &new).iter().for_each(|text| note(options, text));
-    let mut policy =
-        Policy { stop: Stop::AtFailure, new, writes_output: true, ..Policy::default() };
+    let mut policy = Policy {
+        stop: Stop::AtFailure,
+        new_blocks: new,
+        may_update_page: true,
+        ..Policy::default()
+    };
 
     let mut first = trial::run(project, page, options, &policy, |_| Ok(()))?;
-    report::warnings(project, &first.warnings);
+    report::print_warnings(project, &first.warnings);
     accept::hold_consequences(chapter, &mut first.observed);
-    let seen = &mut first.observed.seen;
+    let seen = &mut first.observed.blocks;
     let is_chosen = |at: &usize| options.block.is_none() || chapter.blocks[*at].id == options.block;
     seen.retain(|at, seen| is_chosen(at) || compare::has_failed(&chapter.blocks[*at], seen));
 
@@ -148,7 +152,7 @@ fn observe(
         std::thread::sleep(SECOND_RUN_DELAY);
         // Output that nobody has read may show a state that passes, such as a server that starts.
         let has_printed =
-            |at: &usize| first.observed.seen[at].steps.iter().any(|it| !it.lines.is_empty());
+            |at: &usize| first.observed.blocks[at].steps.iter().any(|it| !it.lines.is_empty());
         let unread = edited.iter().filter(|at| hidden::is_collected(&chapter.blocks[**at]));
         policy.delayed = unread.copied().filter(has_printed).collect();
         let second = trial::run(project, page, options, &policy, |cluster| {
@@ -159,8 +163,8 @@ fn observe(
             }
             Ok(())
         });
-        let Observed { seen, again, .. } = &mut first.observed;
-        *again = second?.observed.seen;
+        let ChapterResult { blocks: seen, again, .. } = &mut first.observed;
+        *again = second?.observed.blocks;
         for (_, seen) in
             seen.iter_mut().filter(|(at, _)| edited.contains(at) && !again.contains_key(at))
         {
@@ -190,7 +194,7 @@ fn confirm(
     project: &Project,
     page: &Page,
     options: &Options,
-    observed: &mut Observed,
+    observed: &mut ChapterResult,
 ) -> anyhow::Result<()> {
     let chapter = &page.chapter;
     let edited = accept::edited_blocks(chapter, observed);
@@ -203,7 +207,7 @@ fn confirm(
         return Ok(());
     }
 
-    let edits = accept::edits(chapter, &observed.seen, &observed.again);
+    let edits = accept::edits(chapter, &observed.blocks, &observed.again);
     let texts = edit::texts(&edits, &|path| project.read(path))?;
     let new = documents::with_texts(project, page, &texts).map_err(problem::error)?;
     anyhow::ensure!(
@@ -215,9 +219,9 @@ fn confirm(
     note(options, &format!("{}: running again, to confirm the new text", chapter.name));
     let page = Page { path: page.path.clone(), chapter: new };
     let policy = Policy { stop: Stop::AtFailure, ..Policy::default() };
-    let further = trial::run(project, &page, options, &policy, |_| Ok(()))?.observed.seen;
+    let further = trial::run(project, &page, options, &policy, |_| Ok(()))?.observed.blocks;
 
-    for (at, seen) in &mut observed.seen {
+    for (at, seen) in &mut observed.blocks {
         let block = &page.chapter.blocks[*at];
         if edited.contains(at) {
             let old = (&chapter.blocks[*at], &*seen);
@@ -280,7 +284,7 @@ pub(crate) struct Accepted {
 pub(crate) fn save(
     project: &Project,
     chapter: &Chapter,
-    mut observed: Observed,
+    mut observed: ChapterResult,
     files: &Files,
     manner: Manner,
 ) -> anyhow::Result<Option<Accepted>> {
@@ -298,7 +302,7 @@ pub(crate) fn save(
         return Ok(None);
     }
 
-    let edits = accept::edits(chapter, &observed.seen, &observed.again);
+    let edits = accept::edits(chapter, &observed.blocks, &observed.again);
     let texts = edit::texts(&edits, &|path| project.read(path))?;
 
     show(project, &texts)?;
@@ -342,28 +346,28 @@ pub(crate) fn save(
             page = read_again(read_pages()?).unwrap_or(page);
         }
     }
-    report::drifts(project, "cannot be accepted: ", &refusals);
+    report::print_drifts(project, "cannot be accepted: ", &refusals);
     Ok(Some(Accepted { page, is_whole }))
 }
 
 fn record(
     project: &Project,
     chapter: &Chapter,
-    observed: &Observed,
+    observed: &ChapterResult,
     files: &Files,
     manner: Manner,
     is_whole: bool,
 ) -> anyhow::Result<()> {
     let mut old = records::read(project, &chapter.name).unwrap_or_default();
     let before = old.blocks.clone();
-    renew::drop_outdated(chapter, &observed.seen, &mut old);
+    renew::drop_outdated(chapter, &observed.blocks, &mut old);
     if manner.fresh {
         let has_run = |id: &str| {
-            observed.seen.keys().any(|at| chapter.blocks[*at].key.as_deref() == Some(id))
+            observed.blocks.keys().any(|at| chapter.blocks[*at].key.as_deref() == Some(id))
         };
         old.blocks.retain(|block| !has_run(&block.id));
     }
-    let new = renew::record(chapter, &observed.seen, &old, files);
+    let new = renew::record(chapter, &observed.blocks, &old, files);
     // The old record is right again if the author undoes the edit that has failed.
     if !is_whole && new.blocks.iter().all(|block| before.contains(block)) {
         return Ok(());

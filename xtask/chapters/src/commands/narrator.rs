@@ -4,7 +4,7 @@ use anstyle::{AnsiColor, Style};
 
 use crate::document::{Block, Making, printable};
 use crate::project::{Page, Project, inputs};
-use crate::record::{Files, Seen};
+use crate::record::{BlockResult, Files};
 use crate::render::narration::{self, Passage};
 use lab::ui::{counted, say};
 
@@ -63,7 +63,7 @@ impl<'a> Narrator<'a> {
         self.print(&narration::announcement(block, &self.files));
     }
 
-    pub(super) fn show_output(&self, block: &Block, seen: &Seen) {
+    pub(super) fn show_output(&self, block: &Block, seen: &BlockResult) {
         if narration::is_told(block) {
             self.print(&narration::output(block, seen));
             println!();

@@ -20,7 +20,7 @@ pub(super) fn new_nodes(cluster: &crate::run::Real) {
 }
 
 /// Prints the masked failures that fail nothing.
-pub(super) fn warnings(project: &Project, warnings: &[Drift]) {
+pub(super) fn print_warnings(project: &Project, warnings: &[Drift]) {
     for warning in warnings {
         annotate(project, "warning", &warning.at, &warning.warning());
         eprint!("{}", warning.warning());
@@ -28,7 +28,7 @@ pub(super) fn warnings(project: &Project, warnings: &[Drift]) {
 }
 
 /// Prints all differences in one call, so that the output of other threads cannot split them.
-pub(super) fn drifts(project: &Project, prefix: &str, drifts: &[Drift]) {
+pub(super) fn print_drifts(project: &Project, prefix: &str, drifts: &[Drift]) {
     let texts = drifts.iter().map(|drift| format!("{prefix}{}", render::report(project, drift)));
     eprint!("{}", texts.collect::<String>());
 }
@@ -43,6 +43,6 @@ pub(super) fn annotate(project: &Project, level: &str, at: &At, text: &str) {
 }
 
 /// Fails if the book does not use one of its chapters.
-pub(super) fn unlisted(project: &Project, pages: &[Page]) -> anyhow::Result<()> {
+pub(super) fn ensure_all_listed(project: &Project, pages: &[Page]) -> anyhow::Result<()> {
     problem::refuse(&documents::unlisted(project, pages)?)
 }

@@ -12,7 +12,7 @@ use crate::document::{Action, Block, Chapter, Making, Place, sequence};
 use crate::judge::{Policy, Stop};
 use crate::project::{Project, documents, inputs};
 use crate::run::cluster::Cluster as _;
-use crate::run::{self, Real, Run};
+use crate::run::{self, Real, RunOptions};
 use lab::paths::Exit;
 
 /// The arguments of `shell`.
@@ -66,7 +66,7 @@ pub fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
     if !std::io::stdin().is_terminal() || !std::io::stdout().is_terminal() {
         return Err(Exit::error(Exit::USAGE, "a shell needs a terminal"));
     }
-    let run = Run {
+    let run = RunOptions {
         read: &|path| inputs::read_shown(project, path),
         policy: &Policy { stop: Stop::AtFailure, ..Policy::default() },
         blocks: *end..*end,
@@ -77,7 +77,7 @@ pub fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
     let mut left = Vec::new();
     let observed = run::resume(chapter, &cluster, &run, &mut left, None);
     lab::wait_if_ending();
-    report::drifts(project, "", &run.policy.judge(chapter, &observed).drifts);
+    report::print_drifts(project, "", &run.policy.judge(chapter, &observed).drifts);
     for host in chapter.header.machines.iter().flat_map(|machines| machines.hosts.keys()) {
         if cluster.localise(host) != *host {
             eprintln!("{host} is {} here", cluster.localise(host));

@@ -11,8 +11,8 @@ use crate::document::{self, Block, Chapter, Making, Problem, problem};
 use crate::judge::{Drift, Policy, Verdict};
 use crate::project::{Page, Project, checked, examples, git, inputs, records};
 use crate::record::check::Circumstances;
-use crate::record::{Observed, Seen, software};
-use crate::run::{self, Cluster, Real, Run, requirements};
+use crate::record::{BlockResult, ChapterResult, software};
+use crate::run::{self, Cluster, Real, RunOptions, requirements};
 use lab::paths::Exit;
 use lab::ui::Ui;
 
@@ -30,29 +30,29 @@ const VERSION_LIMIT: Duration = Duration::from_secs(10);
 /// The result of one chapter.
 pub(crate) struct Trial {
     pub(crate) page: Page,
-    pub(crate) observed: Observed,
+    pub(crate) observed: ChapterResult,
     /// The differences from the chapter's text, and from its record.
     pub(crate) drifts: Vec<Drift>,
     pub(crate) warnings: Vec<Drift>,
     /// `None` if the chapter has not run, or its run was no check.
     pub(crate) circumstances: Option<Circumstances>,
     /// Whether the chapter was skipped because it passed before and has not changed.
-    pub(crate) known: bool,
+    pub(crate) is_cached: bool,
     /// What this machine lacks to run the chapter.
-    pub(crate) lacking: Option<String>,
+    pub(crate) missing_feature: Option<String>,
 }
 
 impl Trial {
     /// The result of a chapter that was not run.
-    pub(crate) fn idle(page: &Page) -> Trial {
+    pub(crate) fn not_run(page: &Page) -> Trial {
         Trial {
             page: page.clone(),
-            observed: Observed::default(),
+            observed: ChapterResult::default(),
             drifts: Vec::new(),
             warnings: Vec::new(),
             circumstances: None,
-            known: false,
-            lacking: None,
+            is_cached: false,
+            missing_feature: None,
         }
     }
 }
@@ -67,7 +67,7 @@ pub(super) fn run(
 ) -> anyhow::Result<Trial> {
     let chapter = &page.chapter;
     if chapter.header.making == Making::Nothing {
-        return Ok(Trial::idle(page));
+        return Ok(Trial::not_run(page));
     }
     let started = Instant::now();
     let what = if project.is_book() { "chapter" } else { "page" };
@@ -89,7 +89,7 @@ pub(super) fn run(
             note(options, &format!("  {whose}{label:<28} {}", block.place_name()));
         }
     };
-    let finished = |block: &Block, seen: &Seen| {
+    let finished = |block: &Block, seen: &BlockResult| {
         if let Some(narrator) = &narrator {
             narrator.show_output(block, seen);
         }
@@ -97,7 +97,7 @@ pub(super) fn run(
     let at = |id: &Option<String>| {
         id.as_ref().and_then(|_| chapter.blocks.iter().position(|block| block.id == *id))
     };
-    let run = Run {
+    let run = RunOptions {
         read: &|path| inputs::read_shown(project, path),
         policy,
         blocks: at(&options.from_block).unwrap_or(0)
@@ -109,7 +109,7 @@ pub(super) fn run(
     // After an error or a panic, dropping the cluster removes it.
     let cluster = Real::up(project, chapter).inspect(super::report::new_nodes)?;
     before(&cluster)?;
-    let is_check = !policy.writes_output;
+    let is_check = !policy.may_update_page;
     let mut programs = Vec::new();
     if is_check {
         programs = software::of_image(&chapter.header, &|command| ask(&cluster, command));
@@ -142,7 +142,7 @@ pub(super) fn run(
             note(options, &format!("  {whose}done in {:.1} s", started.elapsed().as_secs_f64()))
         }
     }
-    Ok(Trial { observed, drifts, warnings, circumstances, ..Trial::idle(page) })
+    Ok(Trial { observed, drifts, warnings, circumstances, ..Trial::not_run(page) })
 }
 
 /// The first line that a command prints, on the first node on which it succeeds.

@@ -45,6 +45,16 @@ pub struct Block {
 }
 
 impl Block {
+    /// The index of the first line of `span`.
+    pub(crate) fn first_line(&self) -> usize {
+        self.span.0
+    }
+
+    /// The index of the last line of `span`.
+    pub(crate) fn last_line(&self) -> usize {
+        self.span.1
+    }
+
     /// The commands, if the block has any.
     pub(crate) fn console(&self) -> Option<&Console> {
         match &self.action {
@@ -181,11 +191,11 @@ pub enum Action {
 impl Action {
     /// Whether the action produces output that a record can hold.
     pub(crate) fn has_output(&self) -> bool {
-        !self.is_idle() && !matches!(self, Action::File(_) | Action::Event { .. })
+        !self.never_runs() && !matches!(self, Action::File(_) | Action::Event { .. })
     }
 
     /// Whether the action needs no nodes, and never runs.
-    pub(crate) fn is_idle(&self) -> bool {
+    pub(crate) fn never_runs(&self) -> bool {
         matches!(self, Action::NotRun(_) | Action::Provenance | Action::Replay { .. })
     }
 }
@@ -246,12 +256,12 @@ pub struct Shown {
     /// The owner of the copy, as `USER` or `USER:GROUP`.
     pub(crate) owner: Option<String>,
     /// What happens to the existing content of the destination.
-    pub(crate) saving: Saving,
+    pub(crate) saving: WriteMode,
 }
 
 /// How the text of a block is written to its destination.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Saving {
+pub(crate) enum WriteMode {
     /// In place of the whole content.
     #[default]
     Whole,

@@ -47,7 +47,7 @@ fn after_sequence(text: &str) -> Option<&str> {
 
 /// Splits terminal output into lines. Keeps the text and the colour codes, and removes all other
 /// escape sequences.
-pub(crate) fn kept(text: &str) -> Vec<String> {
+pub(crate) fn lines_with_colours_only(text: &str) -> Vec<String> {
     let line = |line: &str| -> String {
         let kept = pieces(line.trim_end_matches('\r')).into_iter().map(|piece| match piece {
             Piece::Text(text) => text.replace('\r', ""),
@@ -75,7 +75,7 @@ mod tests {
     #[test]
     fn colours_are_kept_and_cursor_movements_removed() {
         let text = "\u{1b}[?25l\u{1b}[1;31merror\u{1b}[0m: no\u{1b}[2K x\r\n\u{1b}]0;t\u{7}ok\r\n";
-        let lines = kept(text);
+        let lines = lines_with_colours_only(text);
         assert_eq!(lines[0], "\u{1b}[1;31merror\u{1b}[0m: no x");
         assert_eq!(plain(&lines[0]), "error: no x");
         assert_eq!(lines[1..], ["ok"]);

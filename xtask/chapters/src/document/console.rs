@@ -21,7 +21,7 @@ pub struct Console {
     /// Time limit for each command.
     pub(crate) timeout: Duration,
     /// How output is compared.
-    pub how: Match,
+    pub match_mode: Match,
     /// How standard error is shown.
     pub stderr: Stderr,
     /// Width and height of the terminal. `None` if the commands run without a terminal.
@@ -82,7 +82,7 @@ impl Console {
     /// Parses expected lines of this block. `None` if one of them is invalid.
     pub(crate) fn pattern(&self, expected: &[String]) -> Option<Pattern> {
         let pattern = Pattern::parse(expected).ok()?;
-        let skips_labels = matches!(self.how, Match::Subset | Match::Unordered);
+        let skips_labels = matches!(self.match_mode, Match::Subset | Match::Unordered);
         Some(if skips_labels { pattern.for_each_node(&self.labels) } else { pattern })
     }
 }
@@ -120,7 +120,7 @@ pub(crate) struct InPage {
     /// The first line of the code, unless further blocks come from the same code.
     pub(crate) code_start: Option<usize>,
     /// What the word `exit` means in a transcript.
-    pub(crate) failure: Option<Failure>,
+    pub(crate) announced_failure: Option<Failure>,
     /// The program that the last lines of the block are typed into.
     pub(crate) client: Option<Client>,
 }
@@ -131,7 +131,7 @@ pub(crate) struct Failure {
     /// `None` for any exit code.
     pub(crate) code: Option<i64>,
     /// Whether the failure may be in another part of a divided transcript.
-    pub(crate) may_be_elsewhere: bool,
+    pub(crate) may_be_in_other_block: bool,
 }
 
 /// A program with a prompt, whose session can span several blocks.
@@ -205,11 +205,11 @@ pub enum Stderr {
     /// Mixed with standard output, in the order written.
     #[default]
     Join,
-    /// Standard error is shown after standard output, under the heading `stderr:` (`SECOND`).
+    /// Standard error is shown after standard output, under the heading `stderr:`.
     Split,
     /// Discarded.
     Drop,
 }
 
 /// The heading line that separates standard error from standard output in a `stderr=split` block.
-pub(crate) const SECOND: &str = "stderr:";
+pub(crate) const STDERR_HEADING: &str = "stderr:";

@@ -243,7 +243,7 @@ pub(super) fn as_toml(keys: &str) -> String {
 }
 
 /// The header of a page that has none.
-pub(crate) fn idle() -> Header {
+pub(crate) fn without_nodes() -> Header {
     Header {
         fences: BTreeMap::new(),
         nodes: 1,
@@ -290,7 +290,7 @@ pub(super) fn check_defaults(keys: &toml::Table, at: &At) -> Result<(), Vec<Prob
 
 /// Reads the keys of a header.
 pub(crate) fn of_table(table: &toml::Table, at: &At) -> Result<Header, Vec<Problem>> {
-    let mut header = Header { making: Making::Fresh, ..idle() };
+    let mut header = Header { making: Making::Fresh, ..without_nodes() };
     let mut machines = Machines::default();
     let mut problems = Vec::new();
     let mut voters = None;

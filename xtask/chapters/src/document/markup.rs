@@ -129,7 +129,7 @@ impl Part {
     }
 
     /// The block with the kind that this header gives its language.
-    pub(crate) fn declared_by(self, header: &Header) -> Part {
+    pub(crate) fn with_kind_from(self, header: &Header) -> Part {
         Part { declared: header.fences.get(&self.language()).copied(), ..self }
     }
 
@@ -190,7 +190,7 @@ impl Part {
                 command.read(line.trim_prefix("> "));
             } else if line.trim().is_empty() {
                 break;
-            } else if !is_remark(line) {
+            } else if !is_blank_or_comment(line) {
                 let command = line.trim_prefix("$ ");
                 open = Some(Command::of(command));
                 *line = format!("{prompt}{command}");
@@ -293,8 +293,18 @@ impl Part {
         format!("{}\n{}", self.info, self.frame.body.join("\n"))
     }
 
+    /// The index of the first line in the source.
+    pub(crate) fn first_line(&self) -> usize {
+        self.span.0
+    }
+
+    /// The index of the last line in the source.
+    pub(crate) fn last_line(&self) -> usize {
+        self.span.1
+    }
+
     /// Whether a comment was meant for this program, even if it has a slip.
-    pub(crate) fn is_meant(&self) -> bool {
+    pub(crate) fn is_meant_as_directive(&self) -> bool {
         let text = self.text().to_lowercase();
         let text = text.trim_start_matches(|c: char| !c.is_alphabetic());
         let (name, rest) = text.split_at(text.find([' ', '\t', '\n', ':']).unwrap_or(text.len()));
@@ -334,7 +344,7 @@ impl Part {
                 .expect("a constant")
         });
         let language = self.stated_language();
-        let is_setting = |line: &String| is_remark(line) || SETTING.is_match(line);
+        let is_setting = |line: &String| is_blank_or_comment(line) || SETTING.is_match(line);
         !self.looks_runnable()
             && (DATA.split(' ').any(|name| name == language)
                 || self.is_container()
@@ -379,13 +389,15 @@ impl Part {
     /// Whether the first line, comments apart, starts with a prompt.
     pub(crate) fn is_transcript(&self) -> bool {
         let mut lines = self.frame.body.iter();
-        lines.find(|line| !is_remark(line)).is_some_and(|line| after_dollar(line).is_some())
+        lines
+            .find(|line| !is_blank_or_comment(line))
+            .is_some_and(|line| after_dollar(line).is_some())
     }
 
     /// Whether a reader would take the block for commands.
     pub(crate) fn looks_runnable(&self) -> bool {
         let is_shell = |word: String| SHELLS.iter().chain(&OTHER_SHELLS).any(|it| *it == word);
-        let first = self.frame.body.iter().find(|line| !is_remark(line));
+        let first = self.frame.body.iter().find(|line| !is_blank_or_comment(line));
         // MyST and Docusaurus put tabs into a longer fence.
         let is_tab = self.info.starts_with('{') || self.info == "mdx-code-block";
 
@@ -490,7 +502,7 @@ pub(crate) fn looks_like_command(text: &str) -> bool {
 
 /// The first command of a block, without its prompt.
 pub(crate) fn first_command(body: &[String]) -> String {
-    let first = body.iter().find(|line| !is_remark(line));
+    let first = body.iter().find(|line| !is_blank_or_comment(line));
     let line =
         first.or(body.iter().find(|line| !line.trim().is_empty())).map_or("", |it| it.trim());
     let bare = after_dollar(line).or(line.strip_prefix("# "));
@@ -513,7 +525,7 @@ pub(crate) fn starts_commands(line: &str) -> bool {
 }
 
 /// Whether a line of a script is empty or a comment.
-pub(crate) fn is_remark(line: &str) -> bool {
+pub(crate) fn is_blank_or_comment(line: &str) -> bool {
     line.trim().is_empty() || line.trim_start().starts_with('#')
 }
 

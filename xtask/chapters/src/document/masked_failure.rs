@@ -8,13 +8,13 @@ pub(crate) struct MaskedFailure {
     pub(crate) line: usize,
     pub(crate) text: String,
     /// What the author can do.
-    pub(crate) next: &'static str,
+    pub(crate) advice: &'static str,
     /// Output that belongs to it.
     pub(crate) output: Vec<String>,
 }
 
 impl MaskedFailure {
-    pub(crate) fn new(line: usize, text: String, next: &'static str) -> MaskedFailure {
-        MaskedFailure { line, text, next, output: Vec::new() }
+    pub(crate) fn new(line: usize, text: String, advice: &'static str) -> MaskedFailure {
+        MaskedFailure { line, text, advice, output: Vec::new() }
     }
 }

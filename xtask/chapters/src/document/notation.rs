@@ -43,4 +43,4 @@ pub(crate) fn name_and_words(text: &str) -> (&str, &str) {
 }
 
 /// The end of a line that only plain Markdown shows. [`crate::render::plain`] writes such lines.
-pub(crate) const ONLY_PLAIN: &str = " <!-- plain -->";
+pub(crate) const PLAIN_ONLY_SUFFIX: &str = " <!-- plain -->";

@@ -99,7 +99,7 @@ pub(crate) struct Memory {
     numbers: BTreeMap<(String, String), usize>,
     used: BTreeMap<String, usize>,
     /// How often each rule has matched. The key is the rule's name.
-    pub(crate) fired: BTreeMap<String, usize>,
+    pub(crate) match_counts: BTreeMap<String, usize>,
 }
 
 impl Rules {
@@ -186,7 +186,7 @@ impl Rules {
     }
 
     /// Whether the line has a value that no page may show.
-    pub(crate) fn hides(&self, line: &str) -> bool {
+    pub(crate) fn finds_secret(&self, line: &str) -> bool {
         self.shown(line) != line
     }
 
@@ -268,7 +268,7 @@ impl Rule {
 
 impl Memory {
     fn name(&mut self, rule: &Rule, value: &str) -> String {
-        *self.fired.entry(rule.name.clone()).or_default() += 1;
+        *self.match_counts.entry(rule.name.clone()).or_default() += 1;
         if !rule.numbered {
             return format!("[{}]", rule.stem);
         }
@@ -328,7 +328,7 @@ mod tests {
         assert_eq!(redact("b 0123456789abcdef."), "b [ID2].");
         assert_eq!(redact("c 8e9e05c52164694d"), "c [ID1]");
         assert_eq!(redact("at 2026-01-02T03:04:05.6Z secret"), "at [TIME] secret");
-        assert_eq!(memory.fired.get("id"), Some(&3));
+        assert_eq!(memory.match_counts.get("id"), Some(&3));
         assert_eq!(rules().within("one").line("secret", &mut memory), "[SECRET]");
     }
 

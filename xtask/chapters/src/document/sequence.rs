@@ -72,7 +72,7 @@ impl Sequence<'_> {
     fn block(&mut self, block: &mut Block) {
         let at = &block.at.clone();
         let is_listing = matches!(&block.action, Action::File(shown) if shown.to.is_none());
-        if self.header.making == Making::Nothing && !block.action.is_idle() && !is_listing {
+        if self.header.making == Making::Nothing && !block.action.never_runs() && !is_listing {
             self.wrong(at, super::header::NO_HEADER);
         }
         if self.header.making == Making::Page

@@ -38,7 +38,7 @@ fn how_to_expect(console: &Console, got: &StepRecord, is_last: bool) -> String {
     let last = console.steps.iter().rfind(|step| step.role != Role::Output);
     let declared = last.map_or(Some(0), |last| last.exit);
     let has_exit = declared != Some(0);
-    let is_transcript = console.page.failure.is_some();
+    let is_transcript = console.page.announced_failure.is_some();
 
     let step = if is_transcript && code != 0 && declared.is_none_or(|declared| declared == code) {
         "show the command's error below it, or add `|| true`; `exit` allows only one silent failure"

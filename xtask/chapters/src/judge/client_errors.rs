@@ -11,7 +11,7 @@ use regex::Regex;
 use crate::document::databases::Database;
 use crate::document::syntax::Command;
 use crate::document::{Block, Console, MaskedFailure, Mode, Role, Step};
-use crate::record::Seen;
+use crate::record::BlockResult;
 
 pub(super) const ADVICE: &str =
     "correct the statement; if this error is right, show it in the output, or add `lenient`";
@@ -21,7 +21,7 @@ const QUOTING: [&str; 10] =
     ["cat", "tail", "head", "grep", "sed", "awk", "cut", "echo", "printf", "journalctl"];
 
 /// The first error that the text does not show or expect, and that no event explains.
-pub(super) fn masked_failure(block: &Block, seen: &Seen) -> Option<MaskedFailure> {
+pub(super) fn masked_failure(block: &Block, seen: &BlockResult) -> Option<MaskedFailure> {
     let console = block.console()?;
     // A block that waits is meant to outlast the effect of an event.
     let may_be_cut_off = console.follows_event && console.eventually.is_none();
@@ -34,7 +34,7 @@ pub(super) fn masked_failure(block: &Block, seen: &Seen) -> Option<MaskedFailure
 }
 
 /// The errors that the text neither shows nor expects, each with the position of its step.
-pub(super) fn unexpected<'s>(block: &Block, seen: &'s Seen) -> Vec<(usize, &'s str)> {
+pub(super) fn unexpected<'s>(block: &Block, seen: &'s BlockResult) -> Vec<(usize, &'s str)> {
     let mut errors = Vec::new();
     let Some(console) = block.console().filter(|it| !allows_errors(it)) else { return errors };
 

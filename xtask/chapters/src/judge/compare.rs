@@ -1,8 +1,9 @@
 //! Compares the exit codes and the output of a block with those that its page shows.
 //!
-//! The judge calls [`find_drift`] for each block that has run. It reports the first *step*, one
-//! command with its expected result, that went wrong; [`super::diff`] formats the lines. The other
-//! functions answer single questions, which the runner and `accept` also ask.
+//! The runner returns a [`BlockResult`] for each block, and the judge passes it to [`find_drift`].
+//! A *drift* is a difference between the page and what really happened. It is reported for the
+//! first *step*, one command with its expected result, that went wrong. The other functions answer
+//! single questions, which the runner and the subcommand `accept` also ask.
 //!
 //! A block has *failed* if a command has a wrong exit code, or does not finish. Wrong output alone
 //! is no failure in this sense, because `accept` can write the new output into the page.
@@ -11,7 +12,7 @@ use super::accept::failures;
 use super::{Drift, advice, diff};
 use crate::document::pattern::Checked;
 use crate::document::{Block, Chapter, Console, Mode, Role, Step, colour};
-use crate::record::{Seen, StepRecord};
+use crate::record::{BlockResult, StepRecord};
 
 /// Of a long output, a report shows this many lines from the start, and as many from the end.
 const LINES_AT_EACH_END: usize = 50;
@@ -19,17 +20,22 @@ const LINES_AT_EACH_END: usize = 50;
 const BACKGROUND_LINES_AT_EACH_END: usize = 5;
 
 /// Returns the first difference between the result of a block and its page, if there is one.
-pub(crate) fn find_drift(chapter: &Chapter, block: &Block, seen: &Seen) -> Option<Drift> {
-    let report = BlockReport { chapter, block, seen };
+pub(crate) fn find_drift(
+    chapter: &Chapter,
+    block: &Block,
+    block_result: &BlockResult,
+) -> Option<Drift> {
+    let report = BlockReport { chapter, block, block_result };
+    // Without commands, a block can only go wrong by being aborted, for example by a lost node.
     let Some(console) = block.console() else {
-        return seen
-            .trouble
+        return block_result
+            .abort_reason
             .as_ref()
-            .map(|trouble| report.drift(block.span.0, trouble, Vec::new()));
+            .map(|abort_reason| report.drift(block.first_line(), abort_reason, Vec::new()));
     };
 
-    for (number, (step, result)) in console.steps.iter().zip(&seen.steps).enumerate() {
-        if let Some(expected_exit) = missed_exit(console, &seen.steps, number) {
+    for (number, (step, result)) in console.steps.iter().zip(&block_result.steps).enumerate() {
+        if let Some(expected_exit) = expected_exit_if_wrong(console, &block_result.steps, number) {
             return Some(report.wrong_exit(console, step, result, expected_exit));
         }
         if !has_expected_output(block, console, step, result) {
@@ -38,14 +44,14 @@ pub(crate) fn find_drift(chapter: &Chapter, block: &Block, seen: &Seen) -> Optio
     }
 
     // Every finished step is right, but the next one may not have finished.
-    seen.trouble.as_ref().map(|trouble| report.unfinished(console, trouble))
+    block_result.abort_reason.as_ref().map(|abort_reason| report.unfinished(console, abort_reason))
 }
 
 /// Builds the [`Drift`] for each way in which a block can go wrong.
 struct BlockReport<'a> {
     chapter: &'a Chapter,
     block: &'a Block,
-    seen: &'a Seen,
+    block_result: &'a BlockResult,
 }
 
 impl BlockReport<'_> {
@@ -59,52 +65,55 @@ impl BlockReport<'_> {
         let cause = format!("exit {} instead of {expected_exit}", result.exit);
         let lines = diff::command_with_output(self.chapter, step, &result.lines, LINES_AT_EACH_END);
         let last_command = console.steps.iter().rfind(|step| step.role != Role::Output);
-        let next = advice::after_failure(self.chapter, console, result, last_command == Some(step));
-        Drift { next, ..self.drift(step.line, &cause, lines) }
+        let advice =
+            advice::after_failure(self.chapter, console, result, last_command == Some(step));
+        Drift { advice, ..self.drift(step.line, &cause, lines) }
     }
 
     /// Reports the output of the step at position `number`.
     fn wrong_output(&self, console: &Console, number: usize) -> Drift {
         let step = &console.steps[number];
-        let result = &self.seen.steps[number];
+        let result = &self.block_result.steps[number];
         let diff = diff::of_output(self.chapter, console, step, &result.lines);
         let mut drift = self.drift(diff.source_line, &format!("exit {}", result.exit), diff.lines);
 
         // Do not advise accepting an output that shows a failure.
-        if let Some(advice) = failures::in_output(self.block, self.seen) {
-            drift.next = advice;
+        if let Some(advice) = failures::advice_for_failure_in_output(self.block, self.block_result)
+        {
+            drift.advice = advice;
         }
+        // A block with `eventually` repeats its commands until they print the expected output.
         let is_later_command = number > 0 && step.role == Role::Command;
         if is_later_command && console.waiting_time().is_some() {
-            drift.next += "\n  `eventually` repeats only this command; if it needs an earlier one \
-                           again, join them with `&&`";
+            drift.advice += "\n  `eventually` repeats only this command; if it needs an earlier \
+                             one again, join them with `&&`";
         }
         drift
     }
 
     /// Reports why the block could not finish, with the output of the interrupted step.
-    fn unfinished(&self, console: &Console, trouble: &str) -> Drift {
-        let Some(step) = console.steps.get(self.seen.steps.len()) else {
-            return self.drift(self.block.span.0, trouble, Vec::new());
+    fn unfinished(&self, console: &Console, abort_reason: &str) -> Drift {
+        let Some(step) = console.steps.get(self.block_result.steps.len()) else {
+            return self.drift(self.block.first_line(), abort_reason, Vec::new());
         };
 
         // A background command never stops printing, and the saved logs have all its lines.
         let is_background = matches!(console.mode, Mode::Start(_));
         let each_end = if is_background { BACKGROUND_LINES_AT_EACH_END } else { LINES_AT_EACH_END };
-        let output = &self.seen.unfinished;
+        let output = &self.block_result.unfinished;
         let mut lines = diff::command_with_output(self.chapter, step, output, each_end);
         lines.extend(diff::first_missing_line(self.chapter, console, step, output));
-        self.drift(step.line, trouble, lines)
+        self.drift(step.line, abort_reason, lines)
     }
 
     /// A drift at the source line with the index `line`. It says where and how long the block ran.
     fn drift(&self, line: usize, cause: &str, diff: Vec<String>) -> Drift {
         let mut place = self.block.place_name();
-        if let Some(nodes) = &self.seen.place {
+        if let Some(nodes) = &self.block_result.place {
             place += &format!(" ({nodes} in this run)");
         }
-        let outcome = format!("({cause}, {:.2} s)", self.seen.elapsed.as_secs_f64());
-        let next = match self.seen.trouble {
+        let outcome = format!("({cause}, {:.2} s)", self.block_result.elapsed.as_secs_f64());
+        let advice = match self.block_result.abort_reason {
             Some(_) => "correct the block, and run it again".to_owned(),
             None => format!("if the new output is right: {}", advice::accept_command(self.chapter)),
         };
@@ -114,46 +123,70 @@ impl BlockReport<'_> {
             label: format!("block {}", self.block.label()),
             what: if place.is_empty() { outcome } else { format!("on {place}  {outcome}") },
             diff,
-            next,
+            advice,
         }
     }
 }
 
 /// Whether a command of the block did not finish, or has an unexpected exit code.
-pub(crate) fn has_failed(block: &Block, seen: &Seen) -> bool {
-    if seen.trouble.is_some() {
+pub(crate) fn has_failed(block: &Block, block_result: &BlockResult) -> bool {
+    if block_result.abort_reason.is_some() {
         return true;
     }
     let Some(console) = block.console() else { return false };
-    (0..seen.steps.len()).any(|number| missed_exit(console, &seen.steps, number).is_some())
+    (0..block_result.steps.len())
+        .any(|number| expected_exit_if_wrong(console, &block_result.steps, number).is_some())
 }
 
 /// If the step at position `number` has a wrong exit code, returns the expected one.
-pub(crate) fn missed_exit(console: &Console, results: &[StepRecord], number: usize) -> Option<i64> {
+pub(crate) fn expected_exit_if_wrong(
+    console: &Console,
+    results: &[StepRecord],
+    number: usize,
+) -> Option<i64> {
     let step = console.steps.get(number)?;
     let exit = results.get(number)?.exit;
     let expected = step.exit.filter(|expected| *expected != exit)?;
 
-    // In a transcript, the word `exit` announces a failure without saying which command fails.
-    let Some(announced) = console.page.failure else { return Some(expected) };
+    if fits_announced_failure(console, results, number) { None } else { Some(expected) }
+}
+
+/// Whether the directive announces a failure that explains the exit code of the step at `number`.
+///
+/// The word `exit` announces that a transcript fails, without saying which of its commands does:
+///
+/// ```text
+/// <!-- quorate: run exit=1 -->
+/// $ grep -q admin /etc/passwd
+/// $ cat /missing
+/// cat: /missing: No such file or directory
+/// ```
+///
+/// Here `cat` may fail, because the page shows its error. If `grep` fails too, that is a drift,
+/// because readers see no sign of it. A silent command may fail only if no other command does.
+fn fits_announced_failure(console: &Console, results: &[StepRecord], number: usize) -> bool {
+    let Some(announced) = console.page.announced_failure else { return false };
+    let exit = results[number].exit;
     let failure_count = results.iter().filter(|result| result.exit != 0).count();
-    let is_acceptable = if exit == 0 {
-        // Another command must be the one that fails.
-        failure_count > 0 || announced.may_be_elsewhere
-    } else {
-        // A silent failure beside the one that the page means is a mistake.
-        let next = console.steps.get(number + 1);
-        let is_shown = step.expects_text() || next.is_some_and(|next| next.command.contains("$?"));
-        let is_only_failure = failure_count == 1 && !announced.may_be_elsewhere;
-        announced.code.is_none_or(|code| code == exit) && (is_shown || is_only_failure)
-    };
-    if is_acceptable { None } else { Some(expected) }
+
+    // A transcript with the prompts of several nodes is split into several blocks, and the failing
+    // command may then be in another of them.
+    if exit == 0 {
+        return failure_count > 0 || announced.may_be_in_other_block;
+    }
+
+    let next_step = console.steps.get(number + 1);
+    let is_exit_code_printed = next_step.is_some_and(|next| next.command.contains("$?"));
+    let is_shown = console.steps[number].expects_text() || is_exit_code_printed;
+    let is_only_failure = failure_count == 1 && !announced.may_be_in_other_block;
+    let has_announced_code = announced.code.is_none_or(|code| code == exit);
+    has_announced_code && (is_shown || is_only_failure)
 }
 
 /// Whether each command that has run has printed the output that the page shows.
-pub(crate) fn has_shown_output(block: &Block, seen: &Seen) -> bool {
+pub(crate) fn matches_shown_output(block: &Block, block_result: &BlockResult) -> bool {
     let Some(console) = block.console() else { return true };
-    let mut steps = console.steps.iter().zip(&seen.steps);
+    let mut steps = console.steps.iter().zip(&block_result.steps);
     steps.all(|(step, result)| has_expected_output(block, console, step, result))
 }
 
@@ -169,7 +202,9 @@ pub(crate) fn ignores_output(block: &Block, step: &Step) -> bool {
 
 /// Whether `output` matches the expected lines of a step. Invalid patterns match nothing.
 pub(crate) fn output_matches(console: &Console, step: &Step, output: &[String]) -> bool {
-    console.pattern(&step.expected).is_some_and(|pattern| pattern.matches(output, console.how))
+    console
+        .pattern(&step.expected)
+        .is_some_and(|pattern| pattern.matches(output, console.match_mode))
 }
 
 /// Whether `accept` can leave the expected output of a step as it is.
@@ -189,7 +224,7 @@ pub(crate) fn misindented_lines(
     }
 
     let pattern = console.pattern(&step.expected);
-    let matches = pattern.and_then(|pattern| pattern.pairs(output, console.how));
+    let matches = pattern.and_then(|pattern| pattern.pairs(output, console.match_mode));
     let mut pairs = Vec::new();
     for (output_index, checked) in matches.unwrap_or_default().into_iter().enumerate() {
         if let Checked::By(expected_index) = checked

@@ -31,7 +31,7 @@ pub(super) fn of_output(
 
     // Sorted lines keep the numbers that they have in the chapter.
     let source_line = |at: usize| {
-        if console.how != Match::Unordered {
+        if console.match_mode != Match::Unordered {
             return step.line_of(at);
         }
         step.line_of(step.expected.iter().position(|line| *line == expected[at]).unwrap_or(at))
@@ -58,13 +58,13 @@ pub(super) fn of_output(
                 first_mismatch.get_or_insert(at);
                 diff.push(format!("{:>5} - {}", number(at), expected[at]));
             }
-            Op::Insert(_) if console.how == Match::Subset => {}
+            Op::Insert(_) if console.match_mode == Match::Subset => {}
             Op::Insert(line) => diff.push(format!("      + {}", actual[line])),
         }
     }
 
     // The diff of such a step leaves out lines, and may pair the wrong ones.
-    if console.how != Match::Exact || step.expected.iter().any(|line| line == "...") {
+    if console.match_mode != Match::Exact || step.expected.iter().any(|line| line == "...") {
         diff.extend(first_missing_line(chapter, console, step, output));
     }
     OutputDiff { source_line: first_mismatch.map_or(step.line, source_line), lines: diff }
@@ -72,7 +72,7 @@ pub(super) fn of_output(
 
 /// Removes the differences that the block's `match` ignores.
 fn normalise(console: &Console, lines: &mut Vec<String>) {
-    match console.how {
+    match console.match_mode {
         // Each node's lines stay below its label.
         Match::Unordered => {
             lines.split_mut(|line| console.labels.contains(line)).for_each(<[_]>::sort);
@@ -93,11 +93,12 @@ pub(super) fn first_missing_line(
     step: &Step,
     actual: &[String],
 ) -> Vec<String> {
-    if console.how == Match::Json {
+    if console.match_mode == Match::Json {
         return Vec::new();
     }
     let pattern = console.pattern(&step.expected);
-    let Some(at) = pattern.and_then(|pattern| pattern.first_missing(actual, console.how)) else {
+    let Some(at) = pattern.and_then(|pattern| pattern.first_missing(actual, console.match_mode))
+    else {
         return Vec::new();
     };
     let start = |line: &str| line.chars().take(SIMILARITY_CHARS_MAX).collect::<String>();

@@ -20,18 +20,18 @@ pub(crate) struct Drift {
     /// The difference, line by line.
     pub(crate) diff: Vec<String>,
     /// Advice that tells the chapter's author how to resolve the mismatch.
-    pub(crate) next: String,
+    pub(crate) advice: String,
 }
 
 impl Drift {
-    pub(crate) fn of_block(block: &Block, what: &str, next: String) -> Drift {
+    pub(crate) fn of_block(block: &Block, what: &str, advice: String) -> Drift {
         let label = format!("block {}", block.label());
-        Drift { at: block.at.clone(), label, what: what.to_owned(), diff: Vec::new(), next }
+        Drift { at: block.at.clone(), label, what: what.to_owned(), diff: Vec::new(), advice }
     }
 
-    pub(crate) fn of_chapter(chapter: &Chapter, what: &str, next: String) -> Drift {
+    pub(crate) fn of_chapter(chapter: &Chapter, what: &str, advice: String) -> Drift {
         let label = format!("chapter {}", chapter.name);
-        Drift { at: chapter.source.at(0), label, what: what.to_owned(), diff: Vec::new(), next }
+        Drift { at: chapter.source.at(0), label, what: what.to_owned(), diff: Vec::new(), advice }
     }
 
     pub(super) fn of_masked_failure(
@@ -45,7 +45,7 @@ impl Drift {
             label: format!("block {}", block.label()),
             diff: last_lines.iter().map(|line| format!("        {line}")).collect(),
             what: failure.text,
-            next: failure.next.to_owned(),
+            advice: failure.advice.to_owned(),
         }
     }
 
@@ -70,7 +70,7 @@ impl Drift {
         for line in &self.diff {
             text.push_str(&format!("{}\n", line.trim_end()));
         }
-        text.push_str(&format!("  {}\n", self.next));
+        text.push_str(&format!("  {}\n", self.advice));
         printable(&text)
     }
 }

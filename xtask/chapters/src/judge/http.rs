@@ -7,7 +7,7 @@ use regex::Regex;
 use super::compare;
 use crate::document::syntax::Command;
 use crate::document::{Block, Console, MaskedFailure, Role, Step};
-use crate::record::{Answer, Sign, StepRecord};
+use crate::record::{Answer, StepRecord, TrapEvent};
 
 const ADVICE: &str =
     "correct the command; if this answer is right, show it, or add the word `lenient`";
@@ -20,11 +20,11 @@ pub(crate) struct Error {
     answer: Answer,
 }
 
-/// The errors among the signs of a step. A loop that asks until it succeeds has none.
-pub(crate) fn errors(step: usize, node: &str, signs: &[Sign]) -> Vec<Error> {
+/// The errors among the trap events of a step. A loop that asks until it succeeds has none.
+pub(crate) fn errors(step: usize, node: &str, trap_events: &[TrapEvent]) -> Vec<Error> {
     let mut errors: Vec<Error> = Vec::new();
-    for sign in signs {
-        let Sign::Http(answer) = sign else { continue };
+    for sign in trap_events {
+        let TrapEvent::Http(answer) = sign else { continue };
         errors.retain(|it| it.answer.url != answer.url || it.answer.method != answer.method);
         if answer.status >= 400 && !answer.is_reported {
             errors.push(Error { step, node: node.to_owned(), answer: answer.clone() });
@@ -129,7 +129,7 @@ mod tests {
             [("curl -s db", false), ("curl -s db | head -n 1", true)]
         {
             let page = on_machines(&format!("```console\n$ {command}\n<html>\n```")).unwrap();
-            let error = &errors(0, "web", &[Sign::parse("http 404 0 GET db ").unwrap()])[0];
+            let error = &errors(0, "web", &[TrapEvent::parse("http 404 0 GET db ").unwrap()])[0];
             let got = StepRecord { lines: vec!["<html>".to_owned()], ..StepRecord::default() };
             assert_eq!(
                 error.masked_failure(&page.blocks[0], &[got]).is_some(),

@@ -7,18 +7,18 @@
 use super::{client_errors, compare};
 use crate::document::syntax::{self, Command};
 use crate::document::{Block, MaskedFailure, Step};
-use crate::record::{Seen, Sign};
+use crate::record::{BlockResult, TrapEvent};
 
 /// The masked failures of a run, and those that the text alone gives.
-pub(crate) fn all(block: &Block, seen: &Seen) -> Vec<MaskedFailure> {
+pub(crate) fn all(block: &Block, seen: &BlockResult) -> Vec<MaskedFailure> {
     let page = block.console().filter(|it| !it.is_lenient).map(|console| &console.page);
-    let mut masked_failures = of_run(block, seen);
+    let mut masked_failures = seen_in_run(block, seen);
     masked_failures.extend(page.iter().flat_map(|page| page.masked_failures.clone()));
     masked_failures
 }
 
 /// The masked failures that another attempt may not have. A lenient block has none.
-pub(crate) fn of_run(block: &Block, seen: &Seen) -> Vec<MaskedFailure> {
+pub(crate) fn seen_in_run(block: &Block, seen: &BlockResult) -> Vec<MaskedFailure> {
     let Some(console) = block.console().filter(|it| !it.is_lenient) else { return Vec::new() };
     let mut masked_failures = seen.masked_failures.clone();
     masked_failures.extend(client_errors::masked_failure(block, seen));
@@ -63,15 +63,15 @@ impl Failure {
     }
 }
 
-/// The first failure among the signs of the command `text`, which has printed `output`.
-pub(crate) fn failure(text: &str, signs: &[Sign], output: &[String]) -> Option<Failure> {
+/// The first failure among the trap events of the command `text`, which has printed `output`.
+pub(crate) fn failure(text: &str, trap_events: &[TrapEvent], output: &[String]) -> Option<Failure> {
     // Such a command looks at exit codes by itself.
-    if signs.is_empty() || text.contains("$?") || text.contains("PIPESTATUS") {
+    if trap_events.is_empty() || text.contains("$?") || text.contains("PIPESTATUS") {
         return None;
     }
     let whole = Command::of(text);
-    signs.iter().find_map(|sign| match sign {
-        Sign::Failed { code, command } => {
+    trap_events.iter().find_map(|sign| match sign {
+        TrapEvent::Failed { code, command } => {
             let parsed = Command::of(command);
             // A subshell or a substitution only passes on a code, whose cause has its own sign.
             let is_outer = command.starts_with("( ")
@@ -82,8 +82,8 @@ pub(crate) fn failure(text: &str, signs: &[Sign], output: &[String]) -> Option<F
             let is_failure = !is_answer && !is_outer && *code != BROKEN_PIPE;
             is_failure.then(|| Failure { command: command.clone(), code: *code })
         }
-        Sign::Pipe { codes, ran } => in_pipeline(&whole, codes, ran, output),
-        Sign::Job(_) | Sign::Http(_) | Sign::Clock(_) => None,
+        TrapEvent::Pipe { codes, ran } => in_pipeline(&whole, codes, ran, output),
+        TrapEvent::Job(_) | TrapEvent::Http(_) | TrapEvent::Clock(_) => None,
     })
 }
 

@@ -1,11 +1,13 @@
 //! Decides whether a chapter passes, from what a run has observed.
 //!
 //! [`Policy::judge`] takes the result of [`crate::run`] and returns a [`Verdict`], which the
-//! command then prints. `check`, `accept`, `write` and the tour differ only in their [`Policy`].
+//! subcommand then prints. The subcommands differ only in their [`Policy`]: `check` compares the
+//! output with the page, `accept` and `write` may also update the page, and `tour` runs it live.
 //!
-//! A wrong exit code or output always fails its block, and is reported as a [`Drift`]. A *masked
-//! failure* is any other evidence that the block does not work for a reader, such as an error early
-//! in a pipeline. It fails the block too, unless the header has `lenient = true`.
+//! A wrong exit code or output always fails its block, and is reported as a [`Drift`]: a
+//! difference between the page and what really happened. A *masked failure* is any other evidence
+//! that the block does not work for a reader, such as an error early in a pipeline. It fails the
+//! block too, unless the header has `lenient = true`.
 
 pub(crate) mod accept;
 pub(crate) mod advice;
@@ -34,7 +36,7 @@ use std::collections::BTreeSet;
 
 pub(crate) use self::drift::Drift;
 use crate::document::{Block, Chapter, MaskedFailure};
-use crate::record::{Observed, Seen};
+use crate::record::{BlockResult, ChapterResult};
 
 /// How strictly a command judges a run, and when that run stops.
 #[derive(Clone, Debug, Default)]
@@ -42,11 +44,11 @@ pub(crate) struct Policy {
     pub(crate) stop: Stop,
     /// The positions of the blocks that show no output and have no record yet. Any output is right
     /// for them.
-    pub(crate) new: BTreeSet<usize>,
+    pub(crate) new_blocks: BTreeSet<usize>,
     /// Whether a masked failure fails its block. Otherwise it is a warning.
     pub(crate) is_strict: bool,
     /// Whether the output may be written into the page.
-    pub(crate) writes_output: bool,
+    pub(crate) may_update_page: bool,
     /// The positions of the blocks that start after a pause, as they would for a slower reader.
     pub(crate) delayed: BTreeSet<usize>,
 }
@@ -73,28 +75,28 @@ pub(crate) struct Verdict {
 
 impl Policy {
     /// Judges every block that has run.
-    pub(crate) fn judge(&self, chapter: &Chapter, observed: &Observed) -> Verdict {
+    pub(crate) fn judge(&self, chapter: &Chapter, chapter_result: &ChapterResult) -> Verdict {
         let mut verdict = Verdict::default();
-        let advice_if_refused = accept::failures::followers(chapter, observed);
+        let advice_if_refused = accept::failures::advice_after_failures(chapter, chapter_result);
 
-        for (&index, seen) in &observed.seen {
+        for (&index, block_result) in &chapter_result.blocks {
             let block = &chapter.blocks[index];
-            let Verdict { mut drifts, warnings } = self.judge_block(chapter, index, seen);
+            let Verdict { mut drifts, warnings } = self.judge_block(chapter, index, block_result);
 
             // For wrong output, a report usually advises `accept`. It must not do so if `accept`
             // would refuse that output.
             if let Some(drift) = drifts.first_mut()
                 && let Some(advice) = advice_if_refused.get(&index)
-                && has_only_wrong_output(block, seen)
+                && has_only_wrong_output(block, block_result)
             {
-                drift.next.clone_from(advice);
+                drift.advice.clone_from(advice);
             }
             verdict.drifts.extend(drifts);
             verdict.warnings.extend(warnings);
         }
 
         // A server can fail long after the block that started it. That counts against this block.
-        for (index, failure) in &observed.late {
+        for (index, failure) in &chapter_result.server_failures {
             self.add_masked_failure(
                 chapter,
                 &chapter.blocks[*index],
@@ -106,17 +108,23 @@ impl Policy {
     }
 
     /// Judges the block at `index`.
-    pub(crate) fn judge_block(&self, chapter: &Chapter, index: usize, seen: &Seen) -> Verdict {
+    pub(crate) fn judge_block(
+        &self,
+        chapter: &Chapter,
+        index: usize,
+        block_result: &BlockResult,
+    ) -> Verdict {
         let block = &chapter.blocks[index];
         let mut verdict = Verdict::default();
 
         // A new block has no output to compare, but its commands must still succeed.
-        let needs_comparison = !self.new.contains(&index) || compare::has_failed(block, seen);
-        if needs_comparison && let Some(drift) = compare::find_drift(chapter, block, seen) {
+        let needs_comparison =
+            !self.new_blocks.contains(&index) || compare::has_failed(block, block_result);
+        if needs_comparison && let Some(drift) = compare::find_drift(chapter, block, block_result) {
             verdict.drifts.push(drift);
         }
 
-        for failure in masked_failures::all(block, seen) {
+        for failure in masked_failures::all(block, block_result) {
             self.add_masked_failure(chapter, block, failure, &mut verdict);
         }
         verdict
@@ -141,33 +149,44 @@ impl Policy {
     }
 
     /// Whether the runner must stop after the block at `index`.
-    pub(crate) fn ends_run(&self, chapter: &Chapter, index: usize, seen: &Seen) -> bool {
+    pub(crate) fn ends_run(
+        &self,
+        chapter: &Chapter,
+        index: usize,
+        block_result: &BlockResult,
+    ) -> bool {
         match self.stop {
-            Stop::AtDifference => !self.judge_block(chapter, index, seen).drifts.is_empty(),
-            Stop::AtFailure => compare::has_failed(&chapter.blocks[index], seen),
+            Stop::AtDifference => !self.judge_block(chapter, index, block_result).drifts.is_empty(),
+            Stop::AtFailure => compare::has_failed(&chapter.blocks[index], block_result),
             Stop::Never => false,
         }
     }
 
-    /// Whether a block with `eventually` has the result that it waits for, and need not run again.
-    pub(crate) fn ends_wait(&self, chapter: &Chapter, index: usize, seen: &Seen) -> bool {
+    /// Whether a block with `eventually` can stop waiting. Such a block is repeated until it has
+    /// the expected result.
+    pub(crate) fn ends_wait(
+        &self,
+        chapter: &Chapter,
+        index: usize,
+        block_result: &BlockResult,
+    ) -> bool {
         let block = &chapter.blocks[index];
-        let is_new = self.new.contains(&index);
+        let is_new = self.new_blocks.contains(&index);
 
         // `accept` must wait for the same result as a later strict check.
         let accepts_strictly = self.stop == Stop::AtFailure && chapter.header.is_strict && !is_new;
         let counts_masked_failures = self.is_strict || accepts_strictly;
-        if counts_masked_failures && !masked_failures::of_run(block, seen).is_empty() {
+        if counts_masked_failures && !masked_failures::seen_in_run(block, block_result).is_empty() {
             return false;
         }
-        if compare::has_failed(block, seen) {
+        if compare::has_failed(block, block_result) {
             return false;
         }
-        is_new || compare::has_shown_output(block, seen)
+        is_new || compare::matches_shown_output(block, block_result)
     }
 }
 
 /// Whether the commands have ended as expected, but printed something else than the page shows.
-fn has_only_wrong_output(block: &Block, seen: &Seen) -> bool {
-    !compare::has_failed(block, seen) && !compare::has_shown_output(block, seen)
+fn has_only_wrong_output(block: &Block, block_result: &BlockResult) -> bool {
+    !compare::has_failed(block, block_result) && !compare::matches_shown_output(block, block_result)
 }

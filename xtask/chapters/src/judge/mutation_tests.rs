@@ -8,7 +8,7 @@ use super::{Drift, compare, stale};
 use crate::document::redact::Memory;
 use crate::document::{Action, Block, Chapter, Console, Match, Step};
 use crate::project::{Page, Project, documents, inputs, records};
-use crate::record::{BlockRecord, ChapterRecord, FileRecord, Files, Seen};
+use crate::record::{BlockRecord, BlockResult, ChapterRecord, FileRecord, Files};
 
 /// The number of changes that the test makes to the chapters and their recorded output.
 const CHANGES: usize = 40;
@@ -49,8 +49,8 @@ impl Clean {
         self.replay.blocks.iter().find(|one| Some(&one.id) == block.key.as_ref())
     }
 
-    fn seen(&self, block: &Block) -> Option<Seen> {
-        Some(Seen { steps: self.record(block)?.steps.clone(), ..Seen::default() })
+    fn seen(&self, block: &Block) -> Option<BlockResult> {
+        Some(BlockResult { steps: self.record(block)?.steps.clone(), ..BlockResult::default() })
     }
 
     /// Whether the unchanged chapter matches its record.
@@ -111,7 +111,7 @@ impl<'a> Spot<'a> {
     /// if the output has wildcards, or if it is not compared line by line.
     fn literal(self) -> Vec<Spot<'a>> {
         let plain = |line: &String| line != "..." && !line.contains("[..]") && !line.contains("{{");
-        let exact = self.console().how == Match::Exact && self.step().expected == self.got();
+        let exact = self.console().match_mode == Match::Exact && self.step().expected == self.got();
         let fits = exact && self.step().expected.iter().all(plain);
         let Spot { clean, block, step, .. } = self;
         let count = if fits { self.got().len() } else { 0 };
@@ -123,7 +123,7 @@ impl<'a> Spot<'a> {
     fn wild(self) -> Vec<Spot<'a>> {
         let Spot { clean, block, step, .. } = self;
         let open = |line: &String| line == "...";
-        let exact = self.console().how == Match::Exact;
+        let exact = self.console().match_mode == Match::Exact;
         let lines = self.step().expected.iter().enumerate();
         let found = lines.filter(|(_, line)| exact && open(line)).map(|(line, _)| line);
         found.map(|line| Spot { clean, block, step, line }).collect()

@@ -7,7 +7,7 @@ use super::accept::renew;
 use super::{Drift, stale};
 use crate::document::{Action, Block, Chapter};
 use crate::project::{Page, Project, documents, inputs, records};
-use crate::record::{ChapterRecord, FileRecord, Seen};
+use crate::record::{BlockResult, ChapterRecord, FileRecord};
 
 /// A chapter of the book after a change of its lines. `None` if it is no longer valid.
 pub(super) fn changed(page: &Page, change: impl Fn(&mut Vec<String>)) -> Option<Chapter> {
@@ -78,7 +78,7 @@ fn block_without_record_is_blessed_after_a_run() {
     let chapter = |text: &str| crate::document::tests::chapter(text).expect("a chapter");
     let files = BTreeMap::from([("x.yaml".to_owned(), FileRecord::of("a: 1\n"))]);
     let first = chapter(SILENT);
-    let seen = BTreeMap::from([(0, Seen::default()), (1, Seen::default())]);
+    let seen = BTreeMap::from([(0, BlockResult::default()), (1, BlockResult::default())]);
     let record = renew::record(&first, &seen, &ChapterRecord::default(), &files);
     assert!(stale::of_chapter(&first, &record, &files).is_empty());
     let ran = |block: &Block| matches!(block.action, Action::Console(_) | Action::File(_));

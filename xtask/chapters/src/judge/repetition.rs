@@ -2,22 +2,22 @@
 
 use super::{compare, masked_failures};
 use crate::document::{Block, Console, Match, Role, Step};
-use crate::record::Seen;
+use crate::record::BlockResult;
 
 /// The position of the first step that has a masked failure, or that has printed a wrong part of an
 /// output that several commands share.
-pub(crate) fn first_wrong_step(block: &Block, seen: &Seen) -> Option<usize> {
+pub(crate) fn first_wrong_step(block: &Block, seen: &BlockResult) -> Option<usize> {
     let console = block.console()?;
     let step_at = |line: usize| {
         console.steps.iter().rposition(|step| step.line <= line && step.role != Role::Output)
     };
-    let masked_failures = masked_failures::of_run(block, seen);
+    let masked_failures = masked_failures::seen_in_run(block, seen);
     let with_masked_failure =
         masked_failures.iter().filter_map(|masked_failure| step_at(masked_failure.line));
     with_masked_failure.chain(first_wrong_part(console, seen)).min()
 }
 
-fn first_wrong_part(console: &Console, seen: &Seen) -> Option<usize> {
+fn first_wrong_part(console: &Console, seen: &BlockResult) -> Option<usize> {
     let (whole, commands) = console.steps.split_last()?;
     let printed = seen.steps.get(commands.len())?;
     // A client keeps its state, so it only gets its last statement again.
@@ -47,5 +47,5 @@ fn starts_output(console: &Console, whole: &Step, lines: &[String]) -> bool {
         start.last().is_some_and(|last| last != "...")
             && console.pattern(start).is_some_and(|start| start.matches(lines, Match::Exact))
     };
-    console.how == Match::Exact && (1..=whole.expected.len().min(lines.len() + 1)).any(fits)
+    console.match_mode == Match::Exact && (1..=whole.expected.len().min(lines.len() + 1)).any(fits)
 }

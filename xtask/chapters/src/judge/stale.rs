@@ -9,7 +9,7 @@ use super::advice::{accept_chapter, accept_command};
 use super::diff::unified;
 use crate::document::{Action, At, Block, Chapter, Shown};
 use crate::record::{
-    BlockRecord, ChapterRecord, FileRecord, Files, Seen, recording, timeline, topology,
+    BlockRecord, BlockResult, ChapterRecord, FileRecord, Files, recording, timeline, topology,
 };
 use lab::surroundings::Hint;
 
@@ -144,7 +144,7 @@ fn file_record(
         label: format!("file shown at {}", block.at),
         what: what.to_owned(),
         diff,
-        next: format!("accept with: {}", Hint::Accept),
+        advice: format!("accept with: {}", Hint::Accept),
     })
 }
 
@@ -152,7 +152,7 @@ fn file_record(
 pub(crate) fn figure(
     chapter: &Chapter,
     block: &Block,
-    seen: &Seen,
+    seen: &BlockResult,
     record: &ChapterRecord,
 ) -> Option<Drift> {
     let then = &record.of_block(block)?.steps.first()?.lines;

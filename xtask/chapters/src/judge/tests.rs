@@ -12,7 +12,7 @@ use super::units::{self, Health};
 use super::{Drift, Policy, compare};
 use crate::document::redact::Memory;
 use crate::document::{self, Chapter, Role, directives, edit};
-use crate::record::{Line, Observed, Outputs, Seen, StepRecord, Unit};
+use crate::record::{BlockResult, ChapterResult, Line, Outputs, StepRecord, Unit};
 
 fn page(text: &str) -> Chapter {
     directives::read("p.md", text, &|_| Err(io::ErrorKind::NotFound.into()))
@@ -39,7 +39,7 @@ fn printing_at(chapter: &Chapter, index: usize, lines: &[&str]) -> Outputs {
     let lines = Vec::from_iter(lines.iter().map(|line| (*line).to_owned()));
 
     let rules = &chapter.rules;
-    let mut seen = Seen { date: Some("2026-03-01".into()), ..Seen::default() };
+    let mut seen = BlockResult { date: Some("2026-03-01".into()), ..BlockResult::default() };
     for (number, step) in console.steps.iter().enumerate() {
         let lines = compare::trim_output(step, if number < last { &[] } else { &lines });
         let line = |text: &String| Line::of(rules.pieces(text, &mut Memory::default()));
@@ -53,7 +53,7 @@ fn printing_at(chapter: &Chapter, index: usize, lines: &[&str]) -> Outputs {
 
 /// What a strict check reports.
 fn check(chapter: &Chapter, lines: &[&str]) -> String {
-    let observed = Observed { seen: printing(chapter, lines), ..Observed::default() };
+    let observed = ChapterResult { blocks: printing(chapter, lines), ..ChapterResult::default() };
     let policy = Policy { is_strict: true, ..Policy::default() };
     policy.judge(chapter, &observed).drifts.iter().map(Drift::report).collect()
 }
@@ -110,17 +110,17 @@ fn output_after_a_failure_is_not_accepted_or_advised() {
         [("", "ERROR:  no", false), ("", "CREATED", true), ("@event reset", "ERROR:  no", true)]
     {
         let chapter = short_page(&format!("{first}¶{between}¶{later}"));
-        let mut seen = Outputs::from([(1, Seen::default())]);
+        let mut seen = Outputs::from([(1, BlockResult::default())]);
         seen.extend(printing_at(&chapter, 0, &[printed]));
         seen.extend(printing(&chapter, &["0 rows"]));
-        let mut observed = Observed { seen, ..Observed::default() };
+        let mut observed = ChapterResult { blocks: seen, ..ChapterResult::default() };
 
         let drifts = Policy::default().judge(&chapter, &observed).drifts;
-        assert_eq!(drifts[0].next.contains("accept"), printed == "CREATED", "{drifts:?}");
-        assert_eq!(drifts[1].next.contains("accept"), is_written, "{drifts:?}");
+        assert_eq!(drifts[0].advice.contains("accept"), printed == "CREATED", "{drifts:?}");
+        assert_eq!(drifts[1].advice.contains("accept"), is_written, "{drifts:?}");
 
         accept::hold_consequences(&chapter, &mut observed);
-        let edits = accept::edits(&chapter, &observed.seen, &observed.again);
+        let edits = accept::edits(&chapter, &observed.blocks, &observed.again);
         assert_eq!(edits.iter().any(|edit| edit.lines == ["0 rows"]), is_written, "{edits:?}");
     }
 }
@@ -159,7 +159,8 @@ fn title_of_a_table_with_other_rows_gets_no_remark() {
 fn report_shortens_the_output_of_a_background_command() {
     let chapter = short_page("@run bg=a¶```sh¶$ ping a¶...¶pong¶```");
     let unfinished = Vec::from_iter((1..=60).map(|number| format!("reply {number}")));
-    let seen = Seen { unfinished, trouble: Some("late".into()), ..Seen::default() };
+    let seen =
+        BlockResult { unfinished, abort_reason: Some("late".into()), ..BlockResult::default() };
     let report = compare::find_drift(&chapter, &chapter.blocks[0], &seen).unwrap().report();
     assert!(report.contains("(50 more lines)") && report.contains("reply 60"), "{report}");
 }
@@ -290,8 +291,11 @@ fn hidden_output_that_proves_nothing_is_listed() {
         assert_eq!(accepted(&chapter, &[first], &[second]), chapter.source.text());
 
         let seen = printing(&chapter, &[first]);
-        let observed =
-            Observed { seen, again: printing(&chapter, &[second]), ..Observed::default() };
+        let observed = ChapterResult {
+            blocks: seen,
+            again: printing(&chapter, &[second]),
+            ..ChapterResult::default()
+        };
         let left_out = accept::left_out(&chapter, &observed);
         assert!(left_out[0].1.contains(why), "{}", left_out[0].1);
     }
@@ -315,8 +319,8 @@ fn block_that_has_exit_is_not_advised_to_add_it() {
     ] {
         let chapter = short_page(text);
         let steps = exits.iter().map(|exit| StepRecord { exit: *exit, ..StepRecord::default() });
-        let seen = Seen { steps: steps.collect(), ..Seen::default() };
-        let next = compare::find_drift(&chapter, &chapter.blocks[0], &seen).unwrap().next;
+        let seen = BlockResult { steps: steps.collect(), ..BlockResult::default() };
+        let next = compare::find_drift(&chapter, &chapter.blocks[0], &seen).unwrap().advice;
         assert!(next.contains(advice), "{text}: {next}");
     }
 }

@@ -101,8 +101,8 @@ pub(crate) fn may_fail(chapter: &Chapter, index: usize, node: &String, unit: &st
         let command = Vec::from_iter(words(&step.command).map(str::to_owned));
         let is_named = has_name(&step.command);
         let is_shown = |line: &String| FAILURE.is_match(line) && (is_named || has_name(line));
-        let has_exit =
-            (step.role == Role::Command && step.exit != Some(0)) || console.page.failure.is_some();
+        let has_exit = (step.role == Role::Command && step.exit != Some(0))
+            || console.page.announced_failure.is_some();
         let is_tested = FAILURE.is_match(&step.command.replace("reset-failed", ""))
             || step.command.starts_with("! ");
         let is_optional = step.command.contains("start") && step.command.contains("|| true");

@@ -29,7 +29,7 @@ pub(crate) struct Circumstances {
 /// How much a check has shown about a block, from least to most.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum BlockResult {
+pub(crate) enum CheckGrade {
     Failed,
     NotRun,
     /// Its commands have had the right exit codes, or its file was saved.
@@ -45,7 +45,7 @@ pub(crate) struct CheckedBlock {
     pub(crate) line: usize,
     /// The first command, or the path of a file.
     pub(crate) command: String,
-    pub(crate) result: BlockResult,
+    pub(crate) result: CheckGrade,
     pub(crate) nodes: Vec<String>,
     /// Why it did not run.
     pub(crate) reason: Option<String>,
@@ -89,7 +89,7 @@ impl CheckRecord {
     }
 
     /// How many of the blocks that readers see have this result.
-    pub(crate) fn count(&self, result: BlockResult) -> usize {
+    pub(crate) fn count(&self, result: CheckGrade) -> usize {
         let shown = self.blocks.iter().filter(|block| block.shown_at.is_some());
         shown.filter(|block| block.result == result).count()
     }
@@ -122,7 +122,7 @@ pub(crate) fn checked_blocks(
             file: skipped.at.file.to_string(),
             line: skipped.at.line,
             command: skipped.command.clone(),
-            result: BlockResult::NotRun,
+            result: CheckGrade::NotRun,
             nodes: Vec::new(),
             reason: Some(skipped.why.to_owned()),
             shown_at,
@@ -139,15 +139,15 @@ pub(crate) fn checked_blocks(
 fn checked_block(chapter: &Chapter, block: &Block, reached: Reached) -> Option<CheckedBlock> {
     let is_file = matches!(&block.action, Action::File(shown) if shown.to.is_some());
     let (result, reason) = match (&block.action, reached) {
-        (Action::NotRun(reason), _) => (BlockResult::NotRun, Some(reason.clone())),
+        (Action::NotRun(reason), _) => (CheckGrade::NotRun, Some(reason.clone())),
         _ if !is_file && block.console().is_none() => return None,
-        (_, Reached::No) => (BlockResult::NotRun, Some("the check did not reach it".to_owned())),
-        (_, Reached::Failed) => (BlockResult::Failed, None),
-        _ if block.compares_output() => (BlockResult::Compared, None),
-        _ => (BlockResult::Ran, None),
+        (_, Reached::No) => (CheckGrade::NotRun, Some("the check did not reach it".to_owned())),
+        (_, Reached::Failed) => (CheckGrade::Failed, None),
+        _ if block.compares_output() => (CheckGrade::Compared, None),
+        _ => (CheckGrade::Ran, None),
     };
     let nodes = match &block.place {
-        _ if result == BlockResult::NotRun => Vec::new(),
+        _ if result == CheckGrade::NotRun => Vec::new(),
         place if *place == Place::Host || place.depends_on_run() => vec![block.place_name()],
         place => place.nodes(&chapter.header.names),
     };
@@ -174,9 +174,9 @@ impl CheckedBlock {
     /// Adds a further part of the same code. All parts must have passed.
     fn join(&mut self, part: CheckedBlock) {
         let worst = self.result.min(part.result);
-        self.result = if worst < BlockResult::Ran { worst } else { self.result.max(part.result) };
+        self.result = if worst < CheckGrade::Ran { worst } else { self.result.max(part.result) };
         let reason = self.reason.take().or(part.reason);
-        self.reason = reason.filter(|_| self.result == BlockResult::NotRun);
+        self.reason = reason.filter(|_| self.result == CheckGrade::NotRun);
         self.is_output_hidden |= part.is_output_hidden;
         self.is_file &= part.is_file;
         for node in part.nodes {

@@ -1,7 +1,9 @@
 //! Defines the results of a run, and their stored form.
 //!
-//! The runner returns an [`Observed`], which the judge compares with the page. `accept` stores the
-//! lasting part of it as the chapter's *record*, a [`ChapterRecord`] in `verified/CHAPTER.json`.
+//! The runner returns a [`ChapterResult`], which the judge compares with the page. The subcommand
+//! `accept` stores its output and exit codes as the chapter's *record*, a [`ChapterRecord`] in
+//! `verified/CHAPTER.json`.
+//!
 //! The book is built from the records, so building it needs no nodes. Digests tie a record to the
 //! text that produced it, and a record whose digests no longer match is *stale*.
 //!
@@ -24,7 +26,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::observed::{
-    Answer, Figures, InstalledPackage, Observed, Outputs, Seen, Sign, StepPlace, Unit,
+    Answer, BlockResult, ChapterResult, Figures, InstalledPackage, Outputs, StepPlace, TrapEvent,
+    Unit,
 };
 pub(crate) use self::processes::{NodeClock, Orphan, RunningProcess};
 pub(crate) use self::real::Line;
@@ -83,7 +86,7 @@ impl ChapterRecord {
 
     /// Whether the chapter was recorded on other nodes than this header asks for.
     pub(crate) fn has_other_nodes(&self, header: &Header) -> bool {
-        self.nodes.as_ref().is_some_and(|recorded| *recorded != nodes(header))
+        self.nodes.as_ref().is_some_and(|recorded| *recorded != describe_nodes(header))
     }
 }
 
@@ -111,9 +114,9 @@ impl BlockRecord {
     pub(crate) fn has_secret(&self, rules: &Rules) -> bool {
         for step in &self.steps {
             for (index, line) in step.lines.iter().enumerate() {
-                // Node labels and `...` come from the checker, not from the command.
+                // Node labels such as `web:`, and `...`, come from the checker, not the command.
                 let is_output = !step.labels.contains(&index) && line != "...";
-                if is_output && rules.hides(line) {
+                if is_output && rules.finds_secret(line) {
                     return true;
                 }
             }
@@ -188,7 +191,7 @@ pub(crate) fn is_text(bytes: &[u8]) -> bool {
 }
 
 /// Describes the nodes for a record, such as "web, db with Debian 13 and nginx".
-pub(crate) fn nodes(header: &Header) -> String {
+pub(crate) fn describe_nodes(header: &Header) -> String {
     // The nodes are not asked for their versions, so the text depends only on the header.
     let software = software::listed(&software::of_image(header, &|_| None));
     format!("{} with {software}", header.names.join(", "))

@@ -8,7 +8,7 @@ use super::{Line, NodeClock, StepRecord};
 use crate::document::MaskedFailure;
 
 /// The output of some blocks, by their indices in the chapter.
-pub(crate) type Outputs = BTreeMap<usize, Seen>;
+pub(crate) type Outputs = BTreeMap<usize, BlockResult>;
 
 /// The position of a block, and the line of one of its steps.
 pub(crate) type StepPlace = (usize, usize);
@@ -18,25 +18,25 @@ pub(crate) type Figures = BTreeMap<usize, Vec<String>>;
 
 /// The results of a chapter.
 #[derive(Debug, Default)]
-pub(crate) struct Observed {
+pub(crate) struct ChapterResult {
     /// The output of each block.
-    pub(crate) seen: Outputs,
+    pub(crate) blocks: Outputs,
     /// The output of a second run on other nodes, if there was one.
     pub(crate) again: Outputs,
     /// What has happened to the servers of a block after its end, with the index of that block.
-    pub(crate) late: Vec<(usize, MaskedFailure)>,
+    pub(crate) server_failures: Vec<(usize, MaskedFailure)>,
     /// The commands that have left a server running.
     pub(crate) daemons: Vec<StepPlace>,
     pub(crate) figures: Figures,
     /// The output of the servers, by the name of a log file.
     pub(crate) logs: BTreeMap<String, Vec<String>>,
     /// The names of the redaction rules that matched some output.
-    pub(crate) fired: BTreeSet<String>,
+    pub(crate) matched_rules: BTreeSet<String>,
 }
 
 /// The output of a chapter's code block in this run, after the redaction rules were applied.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Seen {
+pub(crate) struct BlockResult {
     /// The results of the block's commands, up to the first command that failed.
     pub(crate) steps: Vec<StepRecord>,
     /// The lines of each step with their real values.
@@ -62,7 +62,7 @@ pub(crate) struct Seen {
     /// A unit of systemd that was started before the end of this block, and has failed.
     pub(crate) failed_unit: Option<String>,
     /// Why the block could not finish, such as a timeout or a lost node.
-    pub(crate) trouble: Option<String>,
+    pub(crate) abort_reason: Option<String>,
 }
 
 /// A Debian package on a node.
@@ -82,7 +82,7 @@ impl InstalledPackage {
 
 /// What the traps have noted.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Sign {
+pub(crate) enum TrapEvent {
     /// A command outside any condition has failed.
     Failed { code: i64, command: String },
     /// An element of a pipeline has failed. `ran` ends with the first words of its simple commands.
@@ -95,19 +95,21 @@ pub(crate) enum Sign {
     Clock(NodeClock),
 }
 
-impl Sign {
-    pub(crate) fn parse(note: &str) -> Option<Sign> {
+impl TrapEvent {
+    pub(crate) fn parse(note: &str) -> Option<TrapEvent> {
         let (kind, rest) = note.split_once(' ')?;
         let (number, text) = rest.split_once(' ').unwrap_or((rest, ""));
         match kind {
-            "failed" => Some(Sign::Failed { code: number.parse().ok()?, command: text.to_owned() }),
-            "pipe" => Some(Sign::Pipe {
+            "failed" => {
+                Some(TrapEvent::Failed { code: number.parse().ok()?, command: text.to_owned() })
+            }
+            "pipe" => Some(TrapEvent::Pipe {
                 codes: number.split(',').map(|code| code.parse().ok()).collect::<Option<_>>()?,
                 ran: text.split(' ').map(str::to_owned).collect(),
             }),
-            "http" => Answer::parse(rest).map(Sign::Http),
-            "clock" => NodeClock::parse(rest).map(Sign::Clock),
-            "job" => number.parse().ok().map(Sign::Job),
+            "http" => Answer::parse(rest).map(TrapEvent::Http),
+            "clock" => NodeClock::parse(rest).map(TrapEvent::Clock),
+            "job" => number.parse().ok().map(TrapEvent::Job),
             _ => None,
         }
     }

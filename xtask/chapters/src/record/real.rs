@@ -103,7 +103,7 @@ pub(crate) fn place(entry: &str) -> Option<(usize, Range<usize>)> {
 
 fn groups(console: &Console, step: &Step, got: &StepRecord, real: &[Line]) -> Vec<Group> {
     let Some(pattern) = console.pattern(&step.expected) else { return Vec::new() };
-    let checks = pattern.pairs(&got.lines, console.how).unwrap_or_default();
+    let checks = pattern.pairs(&got.lines, console.match_mode).unwrap_or_default();
     let mut groups: Vec<Group> = vec![Group::default()];
     for ((line, compared), check) in real.iter().zip(&got.lines).zip(checks) {
         let shown = match (line, check) {
@@ -175,4 +175,4 @@ fn shown(pieces: &[Piece], wildcards: &[Range<usize>]) -> Shown {
 }
 
 /// The characters around a part of a line that can differ between runs, while it is rendered.
-pub(crate) const VARIES: [char; 2] = ['\u{f8f0}', '\u{f8f1}'];
+pub(crate) const VARYING_VALUE_MARKERS: [char; 2] = ['\u{f8f0}', '\u{f8f1}'];

@@ -7,7 +7,7 @@ use super::{ansi, checked, escape, figure, lines, player, tables, timeline, topo
 use crate::document::{Action, Block, Console, Figure, Mode, Place, Role, Shown, node_values};
 use crate::project::provenance::Stamp;
 use crate::record::check::CheckRecord;
-use crate::record::real::{self, VARIES};
+use crate::record::real::{self, VARYING_VALUE_MARKERS};
 use crate::record::{ChapterRecord, Files, StepRecord};
 use lab::{Event, EventKind, Power};
 
@@ -321,13 +321,18 @@ fn underlined(text: &str, offset: usize, varies: &[Range<usize>]) -> String {
     for range in varies[first..].iter().take_while(|range| range.start < end) {
         let range = range.start.max(offset) - offset..range.end.min(end).saturating_sub(offset);
         if let Some((before, value)) = text.get(done..range.start).zip(text.get(range.clone())) {
-            marked.push_str(&format!("{before}{}{value}{}", VARIES[0], VARIES[1]));
+            marked.push_str(&format!(
+                "{before}{}{value}{}",
+                VARYING_VALUE_MARKERS[0], VARYING_VALUE_MARKERS[1]
+            ));
             done = range.end;
         }
     }
     marked.push_str(&text[done..]);
     let start = "<span class=\"varies\" title=\"differs from run to run\">";
-    ansi::html(&marked, &escape).replace(VARIES[0], start).replace(VARIES[1], "</span>")
+    ansi::html(&marked, &escape)
+        .replace(VARYING_VALUE_MARKERS[0], start)
+        .replace(VARYING_VALUE_MARKERS[1], "</span>")
 }
 
 fn file_html(block: &Block, shown: &Shown, files: &Files) -> String {

@@ -7,7 +7,7 @@ use super::escape;
 use crate::document::directives::comments;
 use crate::document::markup::Part;
 use crate::document::{Chapter, Edit};
-use crate::record::check::{BlockResult, CheckRecord, CheckedBlock};
+use crate::record::check::{CheckGrade, CheckRecord, CheckedBlock};
 use crate::record::software;
 use lab::ui::counted;
 
@@ -17,15 +17,15 @@ const LABEL: &str = "font-size: 0.8em; font-family: var(--mono-font); margin-blo
 const WARNING: &str = "color: light-dark(#9a4a00, #f2b35c)";
 
 /// The marks of a chapter's blocks that have passed, with their meanings.
-const MARKS: [(BlockResult, &str, &str); 2] = [
-    (BlockResult::Compared, "✓", "the check compared the output"),
-    (BlockResult::Ran, "○", "the check tested only the exit code"),
+const MARKS: [(CheckGrade, &str, &str); 2] = [
+    (CheckGrade::Compared, "✓", "the check compared the output"),
+    (CheckGrade::Ran, "○", "the check tested only the exit code"),
 ];
 
 /// The sentences that say when a chapter was checked, on what, and how much of it.
 pub(crate) fn summary(chapter: &Chapter, record: &CheckRecord) -> String {
     let machines = counted(chapter.header.nodes.into(), "machine");
-    let has_run = record.blocks.iter().any(|block| block.result != BlockResult::NotRun);
+    let has_run = record.blocks.iter().any(|block| block.result != CheckGrade::NotRun);
     let mut text = match &record.circumstances {
         _ if !has_run => "Not checked".to_owned(),
         Some(known) if record.has_passed => {
@@ -49,10 +49,10 @@ pub(crate) fn summary(chapter: &Chapter, record: &CheckRecord) -> String {
 
     let mut counts = Vec::new();
     for (result, words) in [
-        (BlockResult::Compared, "ran with the expected output"),
-        (BlockResult::Ran, "only ran"),
-        (BlockResult::Failed, "failed"),
-        (BlockResult::NotRun, "did not run"),
+        (CheckGrade::Compared, "ran with the expected output"),
+        (CheckGrade::Ran, "only ran"),
+        (CheckGrade::Failed, "failed"),
+        (CheckGrade::NotRun, "did not run"),
     ] {
         counts.extend(Some((record.count(result), words)).filter(|(count, _)| *count > 0));
     }
@@ -69,7 +69,7 @@ pub(crate) fn summary(chapter: &Chapter, record: &CheckRecord) -> String {
 
     let is_hidden_test = |block: &&CheckedBlock| {
         let is_own = *block.file == *chapter.source.at(0).file;
-        is_own && block.shown_at.is_none() && block.result == BlockResult::Compared
+        is_own && block.shown_at.is_none() && block.result == CheckGrade::Compared
     };
     let tests = record.blocks.iter().filter(is_hidden_test).count();
     if tests > 0 {
@@ -88,7 +88,7 @@ pub(super) fn summary_html(chapter: &Chapter, record: &CheckRecord) -> String {
             }
         }
     }
-    let has_run = record.blocks.iter().any(|block| block.result != BlockResult::NotRun);
+    let has_run = record.blocks.iter().any(|block| block.result != CheckGrade::NotRun);
     let line = match &record.circumstances {
         _ if !has_run => "Not checked".to_owned(),
         Some(known) if record.has_passed => format!("Checked on {}", known.date),
@@ -121,12 +121,12 @@ pub(super) fn mark_html(block: &CheckedBlock) -> String {
 /// What the check has shown about a block, without its nodes.
 fn result(block: &CheckedBlock) -> String {
     let words = match block.result {
-        BlockResult::Compared if block.is_output_hidden => "output compared with a hidden copy",
-        BlockResult::Compared => "output compared",
-        BlockResult::Ran if block.is_file => "saved",
-        BlockResult::Ran => "only ran",
-        BlockResult::Failed => "failed",
-        BlockResult::NotRun => "not run",
+        CheckGrade::Compared if block.is_output_hidden => "output compared with a hidden copy",
+        CheckGrade::Compared => "output compared",
+        CheckGrade::Ran if block.is_file => "saved",
+        CheckGrade::Ran => "only ran",
+        CheckGrade::Failed => "failed",
+        CheckGrade::NotRun => "not run",
     };
     match block.reason.as_ref().filter(|why| block.is_reason_public && !why.is_empty()) {
         Some(reason) => format!("{words}: {reason}"),
@@ -140,7 +140,7 @@ pub(crate) fn labels(chapter: &Chapter, record: &CheckRecord) -> BTreeMap<usize,
     let mut labels: BTreeMap<usize, Label> = BTreeMap::new();
     for block in &record.blocks {
         let Some(line) = block.shown_at else { continue };
-        let has_passed = block.result >= BlockResult::Ran;
+        let has_passed = block.result >= CheckGrade::Ran;
 
         // Single lines of a block may not run, and a label cannot stand among them.
         let mut around = chapter.blocks.iter().filter(|it| it.span.0 < line && line < it.span.1);

@@ -1,9 +1,12 @@
 //! Renders the pages of a book from its records, without running any commands.
 //!
 //! This is the last stage of a page. `build` calls `render_all` once, which prepares the changes
-//! for all pages as [`Texts`]. The mdBook preprocessor then passes each page to [`Texts::of`]. That
-//! replaces blocks with HTML, such as a terminal with the recorded output, and adds a *notice* that
-//! tells readers how the page was checked.
+//! for all pages as [`Texts`]. The mdBook preprocessor then calls [`Texts::render_page`] for each
+//! page. That replaces blocks with HTML, such as a terminal with the recorded output, and adds a
+//! *notice* that tells readers how the page was checked.
+//!
+//! A chapter's *record* is the output that `accept` has stored for it. The book's *stamp* says when
+//! the whole book last passed `check`, and with which program versions.
 //!
 //! [`plain`] is the counterpart for those who read the Markdown files directly.
 
@@ -58,7 +61,8 @@ pub(crate) fn render_all(
 
         let record = &records::read_for(project, chapter)?;
         let files = &inputs::files(project, chapter);
-        // The stamp covers the records, but does not notice that a page without one has changed.
+        // The stamp covers only the records. A page without a record may have changed since, so
+        // it shows the stamp only if its current text has passed a check.
         let is_stamp_valid = chapter.is_recorded || last_check.is_some();
         let sources = chapter::Sources {
             record,
@@ -166,7 +170,7 @@ struct Notice {
 
 impl Texts {
     /// Applies the changes for the page at `path` to `markdown`, the text that mdBook has for it.
-    pub fn of(&self, path: &str, markdown: &str) -> String {
+    pub fn render_page(&self, path: &str, markdown: &str) -> String {
         let path = path.trim_start_matches("./");
         let mut text = match self.edits.get(path) {
             Some(edits) if edits.needs_styles => with_styles(&edits.put_into(markdown)),
@@ -229,7 +233,7 @@ pub(crate) fn escape(text: &str) -> String {
 
 /// Formats a drift for the terminal. Adds `--book` to the suggested command if that needs it.
 pub(crate) fn report(project: &Project, drift: &Drift) -> String {
-    Drift { next: project.hint(&drift.next), ..drift.clone() }.report()
+    Drift { advice: project.hint(&drift.advice), ..drift.clone() }.report()
 }
 
 #[cfg(test)]
@@ -322,7 +326,7 @@ mod tests {
         let built = build::texts(&project, false).unwrap_or_else(|stale| panic!("{stale:#}"));
         let mut texts = BTreeMap::new();
         for Page { path, chapter } in documents::all(&project).unwrap() {
-            texts.insert(path.clone(), built.of(&path, &chapter.source.text()));
+            texts.insert(path.clone(), built.render_page(&path, &chapter.source.text()));
         }
         let pages = texts.iter().map(|(path, text)| (path.replace(".md", ".html"), outline(text)));
         let mut pages: BTreeMap<String, String> = pages.collect();

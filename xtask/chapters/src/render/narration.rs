@@ -7,7 +7,7 @@ use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
 
 use super::chapter::sentence;
 use crate::document::{Action, Block, Chapter, Console, Mode, Place, Shown, Step};
-use crate::record::{Files, Line, Seen, real};
+use crate::record::{BlockResult, Files, Line, real};
 
 /// Of a longer output, only the lines that the chapter checks are shown.
 const WHOLE_OUTPUT_LINES_MAX: usize = 12;
@@ -176,7 +176,7 @@ fn command(block: &Block, console: &Console, step: &Step) -> Passage {
 }
 
 /// What follows the [`announcement`] of commands: the output of the first, and then the others.
-pub(crate) fn output(block: &Block, seen: &Seen) -> Vec<Passage> {
+pub(crate) fn output(block: &Block, seen: &BlockResult) -> Vec<Passage> {
     let Some(console) = block.console() else { return Vec::new() };
     let mut passages = Vec::new();
     for (at, (step, result)) in console.steps.iter().zip(&seen.steps).enumerate() {
@@ -245,7 +245,7 @@ mod tests {
         let page = chapter(BLOCK).unwrap();
         let printed = |lines: Vec<String>| StepRecord { lines, ..StepRecord::default() };
         let steps = vec![printed(vec!["other".into()]), printed(vec!["x".into(); 100])];
-        let passages = output(&page.blocks[0], &Seen { steps, ..Seen::default() });
+        let passages = output(&page.blocks[0], &BlockResult { steps, ..BlockResult::default() });
 
         assert_eq!(passages[..2], [Lines(vec!["other".into()]), Action("h1$ two".into())]);
         let Lines(long) = &passages[2] else { panic!("{passages:?}") };

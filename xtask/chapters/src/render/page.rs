@@ -4,7 +4,7 @@
 use super::chapter::{self, Sources};
 use super::checked;
 use crate::document::markup::margin;
-use crate::document::notation::ONLY_PLAIN;
+use crate::document::notation::PLAIN_ONLY_SUFFIX;
 use crate::document::{Block, Chapter, Edit, Frame, edit};
 
 /// How many lines around a line may help to find it again.
@@ -29,7 +29,7 @@ impl PageEdits {
         while let Some(block) = blocks.next() {
             let (first, mut last) = block.extent;
             if !chapter.redraws(block) {
-                let has_label = source.lines[first].ends_with(ONLY_PLAIN);
+                let has_label = source.lines[first].ends_with(PLAIN_ONLY_SUFFIX);
                 edits.extend(has_label.then(|| Edit {
                     at: source.at(first),
                     remove: 1,

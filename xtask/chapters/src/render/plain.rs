@@ -7,7 +7,7 @@ use super::chapter::{place, sentence};
 use super::{figure, tables, timeline, topology};
 use crate::document::directives::{includes, patterns};
 use crate::document::markup::{is_fence, margin};
-use crate::document::notation::ONLY_PLAIN;
+use crate::document::notation::PLAIN_ONLY_SUFFIX;
 use crate::document::{
     Action, At, Block, Chapter, Clip, Edit, Layout, Made, Mode, Place, Problem, Shown, edit, source,
 };
@@ -39,7 +39,7 @@ fn changes(project: &Project, chapter: &Chapter, record: &ChapterRecord) -> Chan
         let indented = |line: &str| block.frame.indented(line.trim_end());
 
         let first = block.extent.0;
-        let has_label = source.lines[first].ends_with(ONLY_PLAIN);
+        let has_label = source.lines[first].ends_with(PLAIN_ONLY_SUFFIX);
         // No line fits between the sign of a list item and its block, or the parts of a block.
         let has_room = margin(&source.lines[first]).0.trim().is_empty()
             && chapter
@@ -49,8 +49,8 @@ fn changes(project: &Project, chapter: &Chapter, record: &ChapterRecord) -> Chan
                 .all(|it| it.shown_at.is_none() || it.span == block.span);
         if has_room && (project.settings.is_plain || has_label) {
             let label = label(project, chapter, block, lines, &mut changes.pictures);
-            let label =
-                label.map(|text| format!("{}{text}{ONLY_PLAIN}", margin(&source.lines[first]).0));
+            let label = label
+                .map(|text| format!("{}{text}{PLAIN_ONLY_SUFFIX}", margin(&source.lines[first]).0));
             replace(first, first + usize::from(has_label), Vec::from_iter(label));
         }
 
@@ -98,7 +98,7 @@ fn real_values(chapter: &Chapter, block: &Block, recorded: &[record::StepRecord]
         let varies = |pattern: &str| pattern.contains('[') || pattern.contains("{{re:");
         if step.expected.iter().any(|line| varies(line)) {
             let examples =
-                patterns::examples(&step.expected, &got.lines, console.how, &block.rules);
+                patterns::examples(&step.expected, &got.lines, console.match_mode, &block.rules);
             for (row, example) in rows.iter_mut().zip(examples) {
                 let example = example.filter(|line| accept::can_show(block, console, line));
                 if let Some(line) = example.filter(|_| varies(&row.pattern)) {
@@ -187,7 +187,7 @@ fn listing(project: &Project, chapter: &Chapter, block: &Block, shown: &Shown) -
     let has_syntax = body.iter().any(|line| is_fence(line) || line.contains("{{#"));
     if has_syntax || *shown.path == *block.at.file {
         let link = crate::document::directives::relative(&block.at.file, &shown.path);
-        return vec![indented(&format!("See [the file]({link}).{ONLY_PLAIN}"))];
+        return vec![indented(&format!("See [the file]({link}).{PLAIN_ONLY_SUFFIX}"))];
     }
     let (open, close) = match block.shown_at {
         Some(_) => (chapter.source.lines[block.span.0].trim_end().to_owned(), &*block.frame.mark),
@@ -233,7 +233,7 @@ pub(crate) fn drifts(project: &Project, chapter: &Chapter, record: &ChapterRecor
         at,
         what: "differs from the block, file or record that it shows".to_owned(),
         diff,
-        next: advice::accept_chapter(chapter),
+        advice: advice::accept_chapter(chapter),
     };
     let edits = edits.into_iter().filter(|edit| edit.remove > 0).map(|edit| {
         let found = &chapter.source.lines[edit.at.line - 1..][..edit.remove];

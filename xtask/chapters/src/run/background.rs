@@ -13,7 +13,7 @@ use super::{Runner, locked, shells};
 use crate::document::{Block, Console, Match, Step};
 use crate::judge::accept::hidden;
 use crate::judge::compare::{self, trim_output};
-use crate::record::Seen;
+use crate::record::BlockResult;
 
 /// A new command without `eventually` is ready when it has been silent for this time.
 const STEADY: Duration = Duration::from_secs(2);
@@ -29,7 +29,7 @@ impl Runner<'_> {
         block: &Block,
         console: &Console,
         name: &str,
-        seen: &mut Seen,
+        seen: &mut BlockResult,
     ) -> anyhow::Result<()> {
         let is_new = self.is_new();
         let [earlier @ .., step] = &console.steps[..] else { bail!("the block has no command") };
@@ -60,8 +60,8 @@ impl Runner<'_> {
             // Later lines belong to the block that stops the command. But if the command has ended
             // already, they say why.
             let has_ended = matches!(progress, Progress::Done(_) | Progress::Exited(_));
-            let shown = if has_ended { session.lines.len() } else { compared.len() };
-            let lines = Vec::from_iter(session.lines.drain(..shown));
+            let shown = if has_ended { session.output.lines.len() } else { compared.len() };
+            let lines = Vec::from_iter(session.output.lines.drain(..shown));
             if !matches!(progress, Progress::Done(_)) {
                 let command = Background::new(name, &node, self.index, session, lines.clone());
                 self.state.background.push(command);
@@ -77,7 +77,7 @@ impl Runner<'_> {
         });
         // A diff would leave out the lines that any text matches, and they often say what is wrong.
         let skips_lines =
-            console.how == Match::Subset || step.expected.iter().any(|it| it == "...");
+            console.match_mode == Match::Subset || step.expected.iter().any(|it| it == "...");
         if let Some((node, compared)) = late.filter(|_| skips_lines && returned.is_none()) {
             seen.unfinished = compared;
             let place = if all.len() > 1 { format!(" on {node}") } else { String::new() };
@@ -108,8 +108,8 @@ impl Runner<'_> {
         let until = Instant::now() + time;
         let mut all = Vec::new();
         for (mut session, node) in started {
-            session.peek(until);
-            all.push(Ended::new(Progress::Done(0), session.lines.clone()));
+            session.poll_end(until);
+            all.push(Ended::new(Progress::Done(0), session.output.lines.clone()));
             let command = Background::new(name, &node, self.index, session, Vec::new());
             self.state.background.push(command);
         }
@@ -126,7 +126,7 @@ impl Runner<'_> {
         until: Instant,
     ) -> anyhow::Result<(Progress, Vec<String>)> {
         let (memory, written) =
-            (self.state.memory.clone(), self.as_written(block, step, node, &[])?);
+            (self.state.redaction.clone(), self.as_written(block, step, node, &[])?);
         // The first node may use up the time. The others have had that time too.
         let until = until.max(Instant::now() + Duration::from_millis(100));
         let mut compared: Vec<String> = Vec::new();
@@ -136,13 +136,13 @@ impl Runner<'_> {
         while !is_right && progress == Progress::Printed {
             let silence = until.min(Instant::now() + STEADY);
             progress = session.wait(if ends_at_silence { silence } else { until });
-            while let Some(line) = session.lines.get(compared.len()).filter(|_| !is_right) {
+            while let Some(line) = session.output.lines.get(compared.len()).filter(|_| !is_right) {
                 compared.push(self.line_as(block, line, false, written.as_ref()).compared());
                 is_right =
                     !is_new && compare::output_matches(console, step, trim_output(step, &compared));
             }
         }
-        self.state.memory = memory;
+        self.state.redaction = memory;
         Ok((progress, compared))
     }
 
@@ -153,7 +153,7 @@ impl Runner<'_> {
         console: &Console,
         name: &str,
         signal: &str,
-        seen: &mut Seen,
+        seen: &mut BlockResult,
     ) -> anyhow::Result<()> {
         let step = &console.steps[0];
         let until = Instant::now() + console.timeout;
@@ -163,13 +163,14 @@ impl Runner<'_> {
             let command =
                 self.state.background.remove(at.with_context(|| format!("`{name}` does not run"))?);
             let mut session = locked(&command.session);
-            session.echo = self.echo(&node);
+            session.output.listener = self.listener(&node);
             // Before the shell has told its process ID, a signal would end the shell itself.
             session.wait_for_start(until);
             if signal == "INT" {
                 session.type_in("\u{3}");
             } else {
-                let group = session.pid.with_context(|| format!("`{name}` has not started"))?;
+                let group =
+                    session.output.pid.with_context(|| format!("`{name}` has not started"))?;
                 self.cluster.exec(&node, &format!("kill -{signal} -{group}"), lab::STEP_LIMIT)?;
             }
             drop(session);

@@ -5,16 +5,17 @@ use std::time::Instant;
 use super::{Runner, cluster, curl, daemons};
 use crate::document::{Action, Block, Place};
 use crate::project::checked;
-use crate::record::Seen;
+use crate::record::BlockResult;
 use lab::view::now_ms;
 
 impl Runner<'_> {
-    /// Runs a block whose place may still name captured values. An error becomes [`Seen::trouble`].
-    pub(super) fn run_block(&mut self, written: &Block) -> Seen {
-        let mut seen = Seen::default();
+    /// Runs a block whose place may still name captured values. An error becomes
+    /// [`BlockResult::abort_reason`].
+    pub(super) fn run_block(&mut self, written: &Block) -> BlockResult {
+        let mut seen = BlockResult::default();
         let block = &match self.resolve(written) {
             Ok(block) => block,
-            Err(why) => return Seen { trouble: Some(why.to_string()), ..seen },
+            Err(why) => return BlockResult { abort_reason: Some(why.to_string()), ..seen },
         };
         if written.place.depends_on_run() {
             seen.place = Some(block.place_name());
@@ -27,13 +28,13 @@ impl Runner<'_> {
         if block.place == Place::Host && !block.hide {
             self.state.events.push((now_ms(), block.label()));
         }
-        let matches_before = self.state.memory.fired.clone();
+        let matches_before = self.state.redaction.match_counts.clone();
         match self.perform_action(block, &mut seen) {
             Ok(()) => self.state.named_nodes.follow(written, &self.cluster.nodes()),
-            Err(error) => seen.trouble = Some(format!("{error:#}")),
+            Err(error) => seen.abort_reason = Some(format!("{error:#}")),
         }
 
-        let matches = self.state.memory.fired.iter();
+        let matches = self.state.redaction.match_counts.iter();
         let new_matches = matches.filter(|(rule, count)| matches_before.get(*rule) != Some(*count));
         seen.rules = new_matches.map(|(rule, _)| rule.clone()).collect();
         seen.elapsed = started.elapsed();
@@ -42,7 +43,7 @@ impl Runner<'_> {
         seen
     }
 
-    fn perform_action(&mut self, block: &Block, seen: &mut Seen) -> anyhow::Result<()> {
+    fn perform_action(&mut self, block: &Block, seen: &mut BlockResult) -> anyhow::Result<()> {
         if matches!(block.action, Action::Console(_) | Action::File(_)) {
             self.state.named_nodes.check_running(&self.nodes(block))?;
         }
@@ -61,7 +62,7 @@ impl Runner<'_> {
     }
 
     /// Installs the tools that notice HTTP errors and detached servers on nodes without an agent.
-    pub(super) fn watch_new_nodes(&self) {
+    pub(super) fn install_failure_detectors(&self) {
         let mut script = curl::install();
         if self.chapter.header.has_systemd() {
             script += &format!("; {}", daemons::install_reaper());
@@ -75,7 +76,7 @@ impl Runner<'_> {
         let result = self.cluster.reset();
         self.is_stuck = result.is_err();
         result?;
-        self.watch_new_nodes();
+        self.install_failure_detectors();
         Ok(())
     }
 }

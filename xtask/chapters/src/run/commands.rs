@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 use anyhow::bail;
 
 use super::ending::{Ended, Progress};
-use super::{InBlock, RunState, Runner, SharedShell, captured_values, curl};
+use super::{BlockProgress, RunState, Runner, SharedShell, captured_values, curl};
 use crate::document::{Block, Capture, Console, Layout, MaskedFailure, Mode, Role, Step};
 use crate::judge::{compare, http, repetition};
-use crate::record::Seen;
+use crate::record::BlockResult;
 
 /// The least and the most time between two attempts of a command.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(100);
@@ -28,8 +28,8 @@ pub(super) struct Attempt {
 /// The state before some steps, from which they can run again.
 struct Checkpoint {
     attempt: Attempt,
-    seen: Seen,
-    in_block: InBlock,
+    seen: BlockResult,
+    in_block: BlockProgress,
     state: RunState,
 }
 
@@ -38,9 +38,9 @@ impl Runner<'_> {
         &mut self,
         block: &Block,
         console: &Console,
-        seen: &mut Seen,
+        seen: &mut BlockResult,
     ) -> anyhow::Result<()> {
-        self.in_block = InBlock::default();
+        self.in_block = BlockProgress::default();
         for node in self.nodes(block) {
             let answer = |answer: &String| {
                 Ok(self.fill_in_captures(&self.fill_in_placeholders(answer, &node)?))
@@ -94,7 +94,7 @@ impl Runner<'_> {
         block: &Block,
         console: &Console,
         limit: Duration,
-        seen: &mut Seen,
+        seen: &mut BlockResult,
     ) -> anyhow::Result<()> {
         let started = Instant::now();
         let until = started + limit;
@@ -102,7 +102,7 @@ impl Runner<'_> {
         let mut attempt = Attempt::default();
         // There is one for each element of `starts` that has run.
         let mut checkpoints = Vec::new();
-        let mut early_success: Option<Seen> = None;
+        let mut early_success: Option<BlockResult> = None;
 
         while let Some(&first) = starts.get(checkpoints.len()) {
             checkpoints.push(self.checkpoint(&attempt, seen));
@@ -114,7 +114,7 @@ impl Runner<'_> {
             let lacks_value = is_last && self.missing_capture(console).is_some();
             let is_right = result.is_ok()
                 && !lacks_value
-                && self.run.policy.ends_wait(self.chapter, self.index, seen);
+                && self.options.policy.ends_wait(self.chapter, self.index, seen);
             seen.has_waited_out = Instant::now() + SHORTEST_PAUSE > until;
 
             // A silent command such as `createdb` may succeed only once. That was its goal.
@@ -152,7 +152,7 @@ impl Runner<'_> {
         Ok(())
     }
 
-    fn checkpoint(&self, attempt: &Attempt, seen: &Seen) -> Checkpoint {
+    fn checkpoint(&self, attempt: &Attempt, seen: &BlockResult) -> Checkpoint {
         Checkpoint {
             attempt: attempt.clone(),
             seen: seen.clone(),
@@ -162,11 +162,16 @@ impl Runner<'_> {
     }
 
     /// Forgets what the steps after a checkpoint have printed. Their shells and clients stay.
-    fn go_back_to(&mut self, checkpoint: Checkpoint, attempt: &mut Attempt, seen: &mut Seen) {
+    fn go_back_to(
+        &mut self,
+        checkpoint: Checkpoint,
+        attempt: &mut Attempt,
+        seen: &mut BlockResult,
+    ) {
         *attempt = checkpoint.attempt;
         *seen = checkpoint.seen;
         self.in_block = checkpoint.in_block;
-        self.state.memory = checkpoint.state.memory;
+        self.state.redaction = checkpoint.state.redaction;
         self.state.jobs = checkpoint.state.jobs;
         self.state.captured = checkpoint.state.captured;
         self.state.named_nodes = checkpoint.state.named_nodes;
@@ -192,7 +197,7 @@ impl Runner<'_> {
         console: &Console,
         steps: Range<usize>,
         attempt: &mut Attempt,
-        seen: &mut Seen,
+        seen: &mut BlockResult,
     ) -> anyhow::Result<()> {
         let Attempt { whole, client, http_errors } = attempt;
         // A command on the reader's machine has an output too.
@@ -221,7 +226,7 @@ impl Runner<'_> {
                 }
             }
             for (node, one) in self.nodes(block).iter().zip(&ended) {
-                http_errors.extend(http::errors(number, node, &one.signs));
+                http_errors.extend(http::errors(number, node, &one.trap_events));
             }
             self.watch_jobs(block, console, step, &ended);
             self.watch_daemons(block, step, &ended);

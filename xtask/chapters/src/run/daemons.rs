@@ -12,7 +12,7 @@ use super::ending::Ended;
 use super::survival::TRIAL;
 use crate::document::{Action, Block, Step};
 use crate::judge::daemons::{CommandRun, DaemonHistory};
-use crate::record::{Observed, Orphan, RunningProcess, Sign, StepPlace};
+use crate::record::{ChapterResult, Orphan, RunningProcess, StepPlace, TrapEvent};
 use lab::engine::State;
 
 /// On a node with systemd, the shells of the blocks run below this copy of the reaper.
@@ -49,13 +49,13 @@ impl Runner<'_> {
         if self.chapter.header.machines.is_none() {
             return;
         }
-        for (node, Ended { signs, .. }) in self.nodes(block).into_iter().zip(ended) {
+        for (node, Ended { trap_events, .. }) in self.nodes(block).into_iter().zip(ended) {
             let mut jobs = Vec::new();
             let mut clock = None;
-            for sign in signs {
+            for sign in trap_events {
                 match sign {
-                    Sign::Job(pid) => jobs.push(*pid),
-                    Sign::Clock(end) => clock = Some(*end),
+                    TrapEvent::Job(pid) => jobs.push(*pid),
+                    TrapEvent::Clock(end) => clock = Some(*end),
                     _ => {}
                 }
             }
@@ -69,7 +69,7 @@ impl Runner<'_> {
 
     /// Reports the daemons that have died, at the end of the run. An event can erase the notes of a
     /// node, so they are saved before it. `next` is the next block that runs.
-    pub(super) fn report_daemons(&mut self, next: Option<&Block>, observed: &mut Observed) {
+    pub(super) fn report_daemons(&mut self, next: Option<&Block>, observed: &mut ChapterResult) {
         let Some(&(_, last_command)) = self.state.daemons.ends.last() else { return };
         if next.is_some_and(|next| !matches!(next.action, Action::Event { .. })) {
             return;
@@ -91,13 +91,13 @@ impl Runner<'_> {
     }
 
     /// Whether a daemon has not had its time to fail yet.
-    fn has_young_daemon(&self, observed: &Observed) -> bool {
+    fn has_young_daemon(&self, observed: &ChapterResult) -> bool {
         let mut young = self.state.daemons.ends.iter().filter(|(_, end)| end.elapsed() < TRIAL);
         young.any(|(place, _)| observed.daemons.contains(place))
     }
 
     /// Asks the nodes which daemons have ended, and which ones still run.
-    fn collect_daemons(&mut self, observed: &mut Observed) {
+    fn collect_daemons(&mut self, observed: &mut ChapterResult) {
         let take = format!("cat {0} /proc/[0-9]*/stat; rm -f {0}", lab::REAPER_NOTES);
         let states = self.cluster.states().unwrap_or_default().into_iter();
         let nodes = states.filter(|node| node.state == State::Running).map(|node| node.name);

@@ -9,9 +9,9 @@ use super::answers::Answers;
 use super::ending::{Ended, Progress};
 use super::script::Script;
 use super::session::Session;
-use super::{Runner, Seat, SharedShell, locked};
+use super::{Runner, SharedShell, ShellKey, locked};
 use crate::document::{Block, Console, Role, Step, colour};
-use crate::record::Seen;
+use crate::record::BlockResult;
 
 /// With so many rows, no program starts a pager.
 const TERMINAL: (u16, u16) = (80, 10_000);
@@ -25,7 +25,7 @@ const LITERAL_TAB: &str = "\u{16}\t";
 /// A client that waits at its prompt between two blocks.
 #[derive(Clone)]
 pub(super) struct OpenClient {
-    pub(super) seat: Seat,
+    pub(super) shell_key: ShellKey,
     /// The position of the block at which its session starts.
     since: usize,
     session: SharedShell,
@@ -45,7 +45,7 @@ impl Runner<'_> {
         block: &Block,
         number: usize,
         running: &mut Option<SharedShell>,
-        seen: &mut Seen,
+        seen: &mut BlockResult,
     ) -> anyhow::Result<Ended> {
         let console = block.console().context("the block has no commands")?;
         let node = self.nodes(block).pop().context("the block has no node")?;
@@ -69,7 +69,7 @@ impl Runner<'_> {
         }
         let shared = running.as_ref().context("no command takes this line")?;
         let mut session = locked(shared);
-        session.echo = self.echo(&node);
+        session.output.listener = self.listener(&node);
         session.answers = Answers::new(&self.in_block.answers[&node]);
 
         // A last prompt that stands alone only shows that the program waits. But after Python's
@@ -83,7 +83,7 @@ impl Runner<'_> {
         };
 
         self.keep_answers(&node, &session);
-        let lines = std::mem::take(&mut session.lines);
+        let lines = std::mem::take(&mut session.output.lines);
         let why = match end {
             None if is_last => {
                 let ends_block = later.iter().all(|step| step.role == Role::Output);
@@ -99,9 +99,9 @@ impl Runner<'_> {
                 {
                     open.kill();
                 }
-                let seat = self.seat(&node, console);
+                let shell_key = self.shell_key(&node, console);
                 self.state.clients.push(OpenClient {
-                    seat,
+                    shell_key,
                     since: client.since,
                     session: shared.clone(),
                 });
@@ -142,24 +142,25 @@ impl Runner<'_> {
                 .is_some_and(|it| line[it.end()..].trim().is_empty())
         };
         if step.role != Role::Typed {
-            return Ok(session.wait_for_prompt(&is_prompt, until));
+            return Ok(session.wait_for_prompt(&is_prompt, until).err());
         }
 
         let text = self.fill_in_captures(
             &self.cluster.localise(&self.fill_in_placeholders(&step.command, node)?),
         );
         session.type_in(&format!("{}\n", text.replace('\t', LITERAL_TAB)));
-        let end = session.wait_for_prompt(&is_prompt, until);
+        let end = session.wait_for_prompt(&is_prompt, until).err();
 
         // Some line editors repeat the line, although the terminal has no echo.
         let repetitions = |lines: &[String], typed: &str| {
             lines.iter().take_while(|line| colour::plain(line).trim() == typed.trim()).count()
         };
-        let is_answer = session.lines.len() == 1 && !step.expected.is_empty();
+        let is_answer = session.output.lines.len() == 1 && !step.expected.is_empty();
         if !is_answer
-            && repetitions(&session.lines, &text) > repetitions(&step.expected, &step.command)
+            && repetitions(&session.output.lines, &text)
+                > repetitions(&step.expected, &step.command)
         {
-            session.lines.remove(0);
+            session.output.lines.remove(0);
         }
         Ok(end)
     }

@@ -1,18 +1,18 @@
 //! Describes how a command has ended, or why a wait for its output has returned.
 
-use crate::record::Sign;
+use crate::record::TrapEvent;
 
 /// How a command has ended on one node.
 #[derive(Clone, Debug)]
 pub(crate) struct Ended {
     pub(crate) end: Progress,
     pub(crate) lines: Vec<String>,
-    pub(crate) signs: Vec<Sign>,
+    pub(crate) trap_events: Vec<TrapEvent>,
 }
 
 impl Ended {
     pub(crate) fn new(end: Progress, lines: Vec<String>) -> Ended {
-        Ended { end, lines, signs: Vec::new() }
+        Ended { end, lines, trap_events: Vec::new() }
     }
 }
 

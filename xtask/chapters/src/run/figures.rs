@@ -10,7 +10,7 @@ use super::session::Session;
 use super::{HOME, Runner, SHELL_REPLY_TIMEOUT, addresses, captured_values, ensure_in_time};
 use crate::document::node_values::is_value;
 use crate::document::{Block, Clip, Figure, FigureNode, Made, values};
-use crate::record::{Seen, StepRecord, generated, help, recording, timeline, topology};
+use crate::record::{BlockResult, StepRecord, generated, help, recording, timeline, topology};
 use lab::Output;
 use lab::engine::State;
 use lab::project::STATUS;
@@ -61,7 +61,7 @@ impl Runner<'_> {
         &mut self,
         block: &Block,
         figure: &Figure,
-        seen: &mut Seen,
+        seen: &mut BlockResult,
     ) -> anyhow::Result<()> {
         let mut states = self.cluster.states()?;
         states.retain(|state| self.nodes(block).contains(&state.name));
@@ -101,7 +101,11 @@ impl Runner<'_> {
         for node in nodes {
             let script = Script {
                 commands: vec![(text.clone().whole(), None)],
-                restore: self.state.states.get(&(node.state.name.clone(), None)).cloned(),
+                restore: self
+                    .state
+                    .shell_state_files
+                    .get(&(node.state.name.clone(), None))
+                    .cloned(),
                 ..Script::default()
             };
             started.push((Session::start(self.cluster, &node.state.name, &script)?, node));
@@ -117,14 +121,14 @@ impl Runner<'_> {
         Ok(())
     }
 
-    pub(super) fn topology(&self, block: &Block, seen: &mut Seen) -> anyhow::Result<()> {
+    pub(super) fn topology(&self, block: &Block, seen: &mut BlockResult) -> anyhow::Result<()> {
         let lines = self.settled(block);
         let command = STATUS.to_owned();
         seen.steps.push(StepRecord { command, exit: 0, lines, ..StepRecord::default() });
         Ok(())
     }
 
-    pub(super) fn timeline(&self, block: &Block, seen: &mut Seen) -> anyhow::Result<()> {
+    pub(super) fn timeline(&self, block: &Block, seen: &mut BlockResult) -> anyhow::Result<()> {
         let lines = timeline::describe(&self.statuses(block), &self.state.events);
         let command = STATUS.to_owned();
         seen.steps.push(StepRecord { command, exit: 0, lines, ..StepRecord::default() });
@@ -135,15 +139,15 @@ impl Runner<'_> {
         &self,
         block: &Block,
         clip: &Clip,
-        seen: &mut Seen,
+        seen: &mut BlockResult,
     ) -> anyhow::Result<()> {
         let blocks = &self.chapter.blocks;
         let covered = clip.blocks(blocks, block).map_err(|problem| anyhow::anyhow!("{problem}"))?;
-        let observations = self.observations.clone().or_else(|| self.cluster.observations());
+        let observations = self.cluster_history.clone().or_else(|| self.cluster.observations());
         let observations = observations.ok_or_else(|| {
             anyhow::anyhow!("the nodes were not observed from the start; run the chapter again")
         })?;
-        let times = &self.state.starts[covered.start..=covered.end];
+        let times = &self.state.block_start_times[covered.start..=covered.end];
         let renaming = self.renaming(&covered);
         let mut lines = recording::lines(observations, &blocks[covered], times)?;
         for line in &mut lines {
@@ -177,7 +181,12 @@ impl Runner<'_> {
         renaming
     }
 
-    pub(super) fn made(&self, block: &Block, made: &Made, seen: &mut Seen) -> anyhow::Result<()> {
+    pub(super) fn made(
+        &self,
+        block: &Block,
+        made: &Made,
+        seen: &mut BlockResult,
+    ) -> anyhow::Result<()> {
         let node = self.nodes(block).first().cloned().unwrap_or_default();
         let run = |command: &str| {
             let limit = lab::STEP_LIMIT;

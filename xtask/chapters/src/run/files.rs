@@ -4,7 +4,7 @@ use anyhow::{Context as _, anyhow, ensure};
 use regex::Regex;
 
 use super::{Cluster, Runner};
-use crate::document::block::Saving;
+use crate::document::block::WriteMode;
 use crate::document::directives::includes;
 use crate::document::{Block, Shown, sum};
 use crate::record;
@@ -48,11 +48,12 @@ impl EditedFile {
 impl Runner<'_> {
     pub(super) fn file(&mut self, block: &Block, shown: &Shown) -> anyhow::Result<()> {
         let is_inline = shown.is_inline;
-        let is_gap = |line: &&String| shown.saving != Saving::Whole && GAPS.contains(&line.trim());
+        let is_gap =
+            |line: &&String| shown.saving != WriteMode::Whole && GAPS.contains(&line.trim());
         let lines = block.frame.body.iter().filter(|line| !is_gap(line));
         let bytes = match is_inline {
             true => lines.flat_map(|line| line.bytes().chain(*b"\n")).collect(),
-            false => (self.run.read)(&shown.path)
+            false => (self.options.read)(&shown.path)
                 .map_err(|error| anyhow!("cannot read {}: {error}", shown.path))?,
         };
         // A record keeps its own copy, and `accept` updates the listing from it.
@@ -86,19 +87,19 @@ impl Runner<'_> {
     }
 
     fn save(&mut self, node: &str, to: &str, shown: &Shown, text: &str) -> anyhow::Result<()> {
-        if shown.saving == Saving::Whole && !MOUNTED.contains(&to) {
+        if shown.saving == WriteMode::Whole && !MOUNTED.contains(&to) {
             return self.upload(node, to, shown, text.as_bytes());
         }
         let file = lab::quoted(to);
         let old = match shown.saving {
-            Saving::Whole => None,
+            WriteMode::Whole => None,
             // This may create the file.
-            Saving::Append => self.ask(node, &format!("cat {file}")).ok(),
-            Saving::ReplaceMatch(_) | Saving::ReplaceSettings => {
+            WriteMode::Append => self.ask(node, &format!("cat {file}")).ok(),
+            WriteMode::ReplaceMatch(_) | WriteMode::ReplaceSettings => {
                 Some(self.ask(node, &format!("cat {file}"))?)
             }
         };
-        if shown.saving != Saving::Whole {
+        if shown.saving != WriteMode::Whole {
             self.state.edited_files.push(EditedFile {
                 block: self.index,
                 node: node.to_owned(),
@@ -109,21 +110,21 @@ impl Runner<'_> {
 
         let old = old.unwrap_or_default();
         let (new, write) = match &shown.saving {
-            Saving::Whole => (text.to_owned(), format!("cat {NEW_TEXT} >{file}")),
-            Saving::Append => (
+            WriteMode::Whole => (text.to_owned(), format!("cat {NEW_TEXT} >{file}")),
+            WriteMode::Append => (
                 text.to_owned(),
                 format!(
                     "{{ [ ! -s {file} ] || [ -z \"$(tail -c 1 {file})\" ] || echo; \
                          cat {NEW_TEXT}; }} >>{file}"
                 ),
             ),
-            Saving::ReplaceMatch(regex) => {
+            WriteMode::ReplaceMatch(regex) => {
                 let new = replace_match(&old, &Regex::new(&self.cluster.localise(regex))?, text);
                 let new =
                     new.with_context(|| format!("no line of {to} on {node} matches `{regex}`"));
                 (new?, format!("cat {NEW_TEXT} >{file}"))
             }
-            Saving::ReplaceSettings => {
+            WriteMode::ReplaceSettings => {
                 (replace_settings(old, text), format!("cat {NEW_TEXT} >{file}"))
             }
         };

@@ -57,7 +57,9 @@ impl Runner<'_> {
         let lines = below_others.skip(1).take_while(|line| !console.labels.contains(line));
         let pattern = console.pattern(&Vec::from_iter(lines.cloned()));
         let fits = |output: &LabelledOutput| {
-            pattern.as_ref().is_some_and(|pattern| pattern.matches(&output.compared(), console.how))
+            pattern
+                .as_ref()
+                .is_some_and(|pattern| pattern.matches(&output.compared(), console.match_mode))
         };
         relabelled.dedup_by(|one, other| {
             one.label == other.label

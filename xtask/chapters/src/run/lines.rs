@@ -12,7 +12,7 @@ use crate::document::redact::Memory;
 use crate::document::{Block, Console, MaskedFailure, Step, colour, node_values, values};
 use crate::judge::compare;
 use crate::judge::masked_failures::{self, Failure};
-use crate::record::{Line, Seen, StepRecord};
+use crate::record::{BlockResult, Line, StepRecord};
 
 impl Runner<'_> {
     /// Adds the result of a command on all nodes of the block to `seen`. Fails if the command did
@@ -23,7 +23,7 @@ impl Runner<'_> {
         console: &Console,
         step: &Step,
         ended: &[Ended],
-        seen: &mut Seen,
+        seen: &mut BlockResult,
     ) -> anyhow::Result<()> {
         let mut record = StepRecord { command: step.command.clone(), ..StepRecord::default() };
         self.capture(block, console, ended);
@@ -34,7 +34,7 @@ impl Runner<'_> {
         let exits = exits.inspect_err(|_| seen.unfinished.clone_from(&record.lines))?;
         let odd = exits.iter().find(|exit| step.exit.is_some_and(|expected| expected != **exit));
         record.exit = odd.or(exits.first()).copied().unwrap_or_default();
-        let may_succeed = console.page.failure.is_some();
+        let may_succeed = console.page.announced_failure.is_some();
         if step.exit.is_some_and(|exit| exit == 0 || may_succeed) && record.exit == 0 {
             seen.masked_failures.extend(self.inner_failure(block, step, ended, &record.lines));
         }
@@ -110,7 +110,7 @@ impl Runner<'_> {
     ) -> Option<MaskedFailure> {
         let (node, failure) = self.nodes(block).into_iter().zip(ended).find_map(|(node, it)| {
             let command = self.command(step, &node).ok()?.text;
-            Some((node, masked_failures::failure(&command, &it.signs, &it.lines)?))
+            Some((node, masked_failures::failure(&command, &it.trap_events, &it.lines)?))
         })?;
         let command = self.cluster.generalise(&failure.command);
         Failure { command, ..failure }.masked_failure(step, &node, output)
@@ -124,7 +124,7 @@ impl Runner<'_> {
         console: &Console,
         step: &Step,
         ended: &[Ended],
-        seen: &mut Seen,
+        seen: &mut BlockResult,
     ) -> anyhow::Result<Vec<Line>> {
         let nodes = self.nodes(block);
         let elected = self.elected_in(ended);
@@ -247,7 +247,7 @@ impl Runner<'_> {
         if let Some(written) = written {
             text = written.line(text.trim_end(), &|it| rules.line(it, &mut Memory::default()));
         }
-        Line::of(rules.pieces(text.trim_end(), &mut self.state.memory))
+        Line::of(rules.pieces(text.trim_end(), &mut self.state.redaction))
     }
 }
 

@@ -102,7 +102,7 @@ pub(crate) fn image(project: &Project, chapter: &Chapter, ui: Ui) -> anyhow::Res
 }
 
 /// Runs the checks of `cargo xtask doctor`.
-pub(crate) fn ask() -> anyhow::Result<Machine> {
+pub(crate) fn probe_machine() -> anyhow::Result<Machine> {
     let words = ["doctor", "--json"].map(str::to_owned);
     let output = cluster::run_self(&words, "none", paths::root(), &[], LIMIT, &|_| {})?;
     let line = output.lines.iter().find(|line| line.starts_with('{'));

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use super::ending::{Ended, Progress};
 use super::script::Script;
 use super::session::Session;
-use super::{Runner, Seat, locked};
+use super::{Runner, ShellKey, locked};
 use crate::document::{Block, Console, Place, Step, attributes};
 use lab::Output;
 
@@ -14,7 +14,7 @@ impl Runner<'_> {
     /// Starts a shell whose output the audience gets.
     pub(super) fn start_shell(&self, node: &str, script: &Script) -> anyhow::Result<Session> {
         let mut shell = Session::start(self.cluster, node, script)?;
-        shell.echo = self.echo(node);
+        shell.output.listener = self.listener(node);
         Ok(shell)
     }
 
@@ -29,7 +29,9 @@ impl Runner<'_> {
         if block.place == Place::Host {
             // The toolkit may restart any node. A new shell starts from the saved state, if any.
             let jobs = &self.state.jobs;
-            self.state.shells.retain(|seat, _| jobs.iter().any(|job| job.seat == *seat));
+            self.state
+                .shells
+                .retain(|shell_key, _| jobs.iter().any(|job| job.shell_key == *shell_key));
             Ok(vec![ended(self.on_host(step, console.timeout)?)])
         } else if console.terminal.is_some() {
             self.on_terminals(block, console, step, until)
@@ -58,8 +60,8 @@ impl Runner<'_> {
     ) -> anyhow::Result<Vec<Ended>> {
         let mut started = Vec::new();
         for node in self.nodes(block) {
-            let seat = self.seat(&node, console);
-            let save = self.state_file(&seat);
+            let shell_key = self.shell_key(&node, console);
+            let save = self.state_file(&shell_key);
             let script = Script {
                 save: Some(save.clone()),
                 is_continued: true,
@@ -67,19 +69,19 @@ impl Runner<'_> {
                 // debconf then asks in plain lines too.
                 is_dumb: !console.answers.is_empty(),
                 has_echo: !console.answers.is_empty(),
-                last_exit: self.state.terminal_exits.get(&seat).copied().unwrap_or_default(),
+                last_exit: self.state.terminal_exits.get(&shell_key).copied().unwrap_or_default(),
                 ..self.script(&node, console, std::slice::from_ref(step))?
             };
-            started.push((self.start_shell(&node, &script)?, seat, save));
+            started.push((self.start_shell(&node, &script)?, shell_key, save));
         }
 
         let mut all = Vec::new();
-        for (mut shell, seat, save) in started {
+        for (mut shell, shell_key, save) in started {
             let ended = finish(&mut shell, until);
-            self.keep_answers(&seat.0, &shell);
+            self.keep_answers(&shell_key.0, &shell);
             if let Progress::Done(code) = ended.end {
-                self.state.terminal_exits.insert(seat.clone(), code);
-                self.state.states.insert(seat, save);
+                self.state.terminal_exits.insert(shell_key.clone(), code);
+                self.state.shell_state_files.insert(shell_key, save);
             } else {
                 self.is_stuck = true;
             }
@@ -96,32 +98,38 @@ impl Runner<'_> {
         until: Instant,
     ) -> anyhow::Result<Vec<Ended>> {
         // A node may have restarted since the last command.
-        self.state.shells.retain(|_, shell| locked(shell).peek(Instant::now()).is_none());
+        self.state.shells.retain(|_, shell| locked(shell).poll_end(Instant::now()).is_none());
         let mut entered = Vec::new();
         for node in self.nodes(block) {
-            let (command, seat) = (self.command(step, &node)?.whole(), self.seat(&node, console));
-            if !self.state.shells.contains_key(&seat) {
-                let state = self.state.states.get(&seat).map(String::as_str);
-                let shell = Session::start_lasting(self.cluster, &node, seat.1.as_deref(), state)?;
-                self.state.shells.insert(seat.clone(), Arc::new(Mutex::new(shell)));
+            let (command, shell_key) =
+                (self.command(step, &node)?.whole(), self.shell_key(&node, console));
+            if !self.state.shells.contains_key(&shell_key) {
+                let state = self.state.shell_state_files.get(&shell_key).map(String::as_str);
+                let shell =
+                    Session::start_lasting(self.cluster, &node, shell_key.1.as_deref(), state)?;
+                self.state.shells.insert(shell_key.clone(), Arc::new(Mutex::new(shell)));
             }
-            if let Some(code) = self.state.terminal_exits.remove(&seat) {
-                let state = self.state.states.get(&seat).map(String::as_str);
-                locked(&self.state.shells[&seat]).take_over(state, seat.1.as_deref(), code);
+            if let Some(code) = self.state.terminal_exits.remove(&shell_key) {
+                let state = self.state.shell_state_files.get(&shell_key).map(String::as_str);
+                locked(&self.state.shells[&shell_key]).take_over(
+                    state,
+                    shell_key.1.as_deref(),
+                    code,
+                );
             }
-            let save = self.state_file(&seat);
-            locked(&self.state.shells[&seat]).enter(&command, console.stderr, &save);
-            locked(&self.state.shells[&seat]).echo = self.echo(&node);
-            entered.push((seat, save));
+            let save = self.state_file(&shell_key);
+            locked(&self.state.shells[&shell_key]).send_command(&command, console.stderr, &save);
+            locked(&self.state.shells[&shell_key]).output.listener = self.listener(&node);
+            entered.push((shell_key, save));
         }
         let mut all = Vec::new();
-        for (seat, save) in entered {
-            let ended = finish(&mut locked(&self.state.shells[&seat]), until);
+        for (shell_key, save) in entered {
+            let ended = finish(&mut locked(&self.state.shells[&shell_key]), until);
             if matches!(ended.end, Progress::Done(_)) {
-                self.state.states.insert(seat, save);
+                self.state.shell_state_files.insert(shell_key, save);
             } else {
                 self.is_stuck = true;
-                self.state.shells.remove(&seat);
+                self.state.shells.remove(&shell_key);
             }
             all.push(ended);
         }
@@ -134,8 +142,8 @@ impl Runner<'_> {
     }
 
     /// Where the commands of a block run on this node.
-    pub(super) fn seat(&self, node: &str, console: &Console) -> Seat {
-        let seat = (node.to_owned(), console.user().map(str::to_owned));
+    pub(super) fn shell_key(&self, node: &str, console: &Console) -> ShellKey {
+        let shell_key = (node.to_owned(), console.user().map(str::to_owned));
         let is_optional = console.page.is_user_optional;
         let is_missing = |user: &str| {
             let found =
@@ -143,16 +151,16 @@ impl Runner<'_> {
             found.is_ok_and(|output| output.exit != 0)
         };
         if is_optional
-            && !self.state.shells.contains_key(&seat)
+            && !self.state.shells.contains_key(&shell_key)
             && console.user().is_some_and(is_missing)
         {
-            return (seat.0, None);
+            return (shell_key.0, None);
         }
-        seat
+        shell_key
     }
 
     /// The file for the state of a shell after the current block.
-    fn state_file(&self, (_, user): &Seat) -> String {
+    fn state_file(&self, (_, user): &ShellKey) -> String {
         format!("/dev/shm/.quorate-book-{}-{}", self.index, user.as_deref().unwrap_or("root"))
     }
 
@@ -164,14 +172,14 @@ impl Runner<'_> {
         steps: &[Step],
     ) -> anyhow::Result<Script> {
         let command = |step: &Step| anyhow::Ok((self.command(step, node)?.whole(), step.exit));
-        let seat = self.seat(node, console);
+        let shell_key = self.shell_key(node, console);
         Ok(Script {
             commands: steps.iter().map(command).collect::<anyhow::Result<_>>()?,
             stderr: console.stderr,
             terminal: console.terminal,
-            restore: self.state.states.get(&seat).cloned(),
+            restore: self.state.shell_state_files.get(&shell_key).cloned(),
             answers: self.in_block.answers.get(node).cloned().unwrap_or_default(),
-            user: seat.1,
+            user: shell_key.1,
             ..Script::default()
         })
     }

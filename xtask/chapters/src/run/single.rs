@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 use super::ending::Progress;
 use super::script::Script;
 use super::session::Session;
-use super::{Cluster, Run, RunState, Runner};
+use super::{Cluster, RunOptions, RunState, Runner};
 use crate::document::{Block, Chapter};
-use crate::record::Seen;
+use crate::record::BlockResult;
 
 /// Holds the directory and the variables that the last typed command has left.
 const TYPED_STATE: &str = "/dev/shm/.quorate-book-typed";
@@ -28,14 +28,14 @@ pub(crate) trait Audience: Send + Sync {
 }
 
 /// Passes the lines of one node to an audience.
-pub(super) struct Echo {
+pub(super) struct Listener {
     pub(super) audience: Arc<dyn Audience>,
     pub(super) node: String,
 }
 
 impl Runner<'_> {
-    pub(super) fn echo(&self, node: &str) -> Option<Echo> {
-        Some(Echo { audience: self.audience.clone()?, node: node.to_owned() })
+    pub(super) fn listener(&self, node: &str) -> Option<Listener> {
+        Some(Listener { audience: self.audience.clone()?, node: node.to_owned() })
     }
 
     pub(super) fn tell(&self, news: impl FnOnce(&dyn Audience)) {
@@ -50,12 +50,12 @@ pub(crate) fn block(
     chapter: &Chapter,
     block: &Block,
     cluster: &dyn Cluster,
-    run: &Run<'_>,
+    run: &RunOptions<'_>,
     state: &mut RunState,
     audience: Arc<dyn Audience>,
-) -> Seen {
+) -> BlockResult {
     // An earlier run of the block may still occupy a port.
-    state.end_servers(cluster, &run.blocks);
+    state.kill_servers_of_blocks(cluster, &run.blocks);
 
     let mut runner = Runner::new(chapter, cluster, run, std::mem::take(state));
     runner.index = run.blocks.start;
@@ -79,14 +79,14 @@ pub(crate) fn typed(
         ..Script::default()
     };
     let mut session = Session::start(cluster, node, &script)?;
-    session.echo = Some(Echo { audience: audience.clone(), node: node.to_owned() });
+    session.output.listener = Some(Listener { audience: audience.clone(), node: node.to_owned() });
 
     while !audience.has_given_up() {
         match session.wait(Instant::now() + STOP_DELAY) {
             Progress::Done(code) => return Ok(Some(code)),
             Progress::Exited(code) => return Ok(code),
             Progress::TooMuch => break,
-            Progress::Printed | Progress::Late => session.lines.clear(),
+            Progress::Printed | Progress::Late => session.output.lines.clear(),
         }
     }
     session.kill();

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 
-use super::{Cluster, Run};
+use super::{Cluster, RunOptions};
 use crate::document::tests::chapter;
 use crate::document::{Block, Chapter, edit, sum};
 use crate::judge::accept::{self, renew};
 use crate::judge::{Drift, Policy, Stop, stale};
 use crate::project::provenance::Stamp;
-use crate::record::{self, ChapterRecord, FileRecord, Files, Observed};
+use crate::record::{self, ChapterRecord, ChapterResult, FileRecord, Files};
 use crate::render::chapter::Sources;
 use crate::render::page::tests::built;
 use lab::{Output, Process};
@@ -115,16 +115,22 @@ fn read(path: &str) -> io::Result<Vec<u8>> {
     }
 }
 
-fn run_of<'a>(progress: &'a dyn Fn(&Block)) -> Run<'a> {
+fn run_of<'a>(progress: &'a dyn Fn(&Block)) -> RunOptions<'a> {
     static POLICY: LazyLock<Policy> = LazyLock::new(Policy::default);
-    Run { read: &read, policy: &POLICY, blocks: 0..usize::MAX, progress, finished: &|_, _| {} }
+    RunOptions {
+        read: &read,
+        policy: &POLICY,
+        blocks: 0..usize::MAX,
+        progress,
+        finished: &|_, _| {},
+    }
 }
 
-fn run(chapter: &Chapter, cluster: &Fake) -> Observed {
+fn run(chapter: &Chapter, cluster: &Fake) -> ChapterResult {
     super::chapter(chapter, cluster, &run_of(&|_| {}))
 }
 
-fn drifts(chapter: &Chapter, observed: &Observed) -> Vec<Drift> {
+fn drifts(chapter: &Chapter, observed: &ChapterResult) -> Vec<Drift> {
     Policy::default().judge(chapter, observed).drifts
 }
 
@@ -149,7 +155,7 @@ fn matching_output_is_redacted_across_blocks() {
         .on("two", &[(0, "this is id-6, and that is id-5")]);
     let observed = run(&chapter, &cluster);
     assert_eq!(reports(&drifts(&chapter, &observed)), "");
-    assert!(observed.fired.contains("id"));
+    assert!(observed.matched_rules.contains("id"));
 }
 
 #[test]
@@ -169,7 +175,7 @@ fn difference_shows_its_place_and_ends_the_chapter() {
     ] {
         assert!(report.contains(part), "{part:?} is not in\n{report}");
     }
-    assert_eq!(observed.seen.len(), 1, "the second block was not run");
+    assert_eq!(observed.blocks.len(), 1, "the second block was not run");
 }
 
 #[test]
@@ -187,8 +193,11 @@ fn eventually_repeats_until_the_output_matches() {
     let cluster = Fake::default().on("cat f", &[(1, "id-1 none"), (1, "none"), (0, "there")]);
     let observed = run(&good(text), &cluster);
     assert_eq!(reports(&drifts(&good(text), &observed)), "");
-    assert_eq!(observed.seen[&0].steps[0].lines, ["there"]);
-    assert!(observed.fired.is_empty(), "output of failed attempts uses no placeholder number");
+    assert_eq!(observed.blocks[&0].steps[0].lines, ["there"]);
+    assert!(
+        observed.matched_rules.is_empty(),
+        "output of failed attempts uses no placeholder number"
+    );
     let late = text.replace("5s", "5ms");
     let observed = run(&good(&late), &Fake::default().on("cat f", &[(0, "never")]));
     assert_eq!(drifts(&good(&late), &observed).len(), 1);
@@ -235,7 +244,12 @@ fn record_is_the_same_whichever_node_was_elected() {
         assert!(
             cluster.noted.lock().unwrap().iter().any(|it| it.starts_with(&format!("{leader}: /x")))
         );
-        record::print(&renew::record(&chapter, &observed.seen, &ChapterRecord::default(), &files()))
+        record::print(&renew::record(
+            &chapter,
+            &observed.blocks,
+            &ChapterRecord::default(),
+            &files(),
+        ))
     };
     assert_eq!(record("h2"), record("h3"));
 }
@@ -276,11 +290,11 @@ fn files() -> Files {
 fn recorded(chapter: &Chapter, output: &str, old: &ChapterRecord) -> ChapterRecord {
     let observed = run(chapter, &Fake::default().on("show", &[(0, output)]));
     assert_eq!(
-        accept::edits(chapter, &observed.seen, &observed.again),
+        accept::edits(chapter, &observed.blocks, &observed.again),
         Vec::new(),
         "nothing to change"
     );
-    renew::record(chapter, &observed.seen, old, &files())
+    renew::record(chapter, &observed.blocks, old, &files())
 }
 
 #[test]
@@ -297,7 +311,7 @@ fn bless_of_matching_output_changes_nothing() {
 fn blessing_keeps_the_wildcards_that_still_match() {
     let chapter = good(BLESSED);
     let observed = run(&chapter, &Fake::default().on("show", &[(0, "head 1\nx\nend")]));
-    let edits = accept::edits(&chapter, &observed.seen, &observed.again);
+    let edits = accept::edits(&chapter, &observed.blocks, &observed.again);
     let text = chapter.source.text();
     let text = edit::apply(&text, &edits.iter().collect::<Vec<_>>());
     assert!(text.contains("show\nhead [..]\n...\nend\n```"), "{text}");
@@ -307,7 +321,7 @@ fn blessing_keeps_the_wildcards_that_still_match() {
 fn output_with_another_exit_code_is_not_blessed() {
     let chapter = good(BLESSED);
     let observed = run(&chapter, &Fake::default().on("show", &[(6, "error: not ready")]));
-    assert_eq!(accept::edits(&chapter, &observed.seen, &observed.again), Vec::new());
+    assert_eq!(accept::edits(&chapter, &observed.blocks, &observed.again), Vec::new());
 }
 
 #[test]
@@ -365,7 +379,7 @@ fn generated_output_is_recorded_and_shown() {
         .on("cd /root && quorate graph x.yaml --format svg", &[(0, "<svg>10.91.7.11</svg>")]);
     let observed = run(&chapter, &cluster);
     assert_eq!(reports(&drifts(&chapter, &observed)), "");
-    let record = renew::record(&chapter, &observed.seen, &ChapterRecord::default(), &files());
+    let record = renew::record(&chapter, &observed.blocks, &ChapterRecord::default(), &files());
     assert_eq!(record.blocks[0].steps[0].lines, ["as\tstring\t"]);
     assert_eq!(record.blocks[1].steps[0].lines, ["<svg>10.91.1.11</svg>"]);
     let files = files();
@@ -400,10 +414,10 @@ proptest! {
         prop_assert_eq!(drifts(&chapter, &observed)[0].at.to_string(), expected);
         // `accept` writes the actual output into the chapter. A second `accept` must then find
         // nothing to edit.
-        let edits = accept::edits(&chapter, &observed.seen, &observed.again);
+        let edits = accept::edits(&chapter, &observed.blocks, &observed.again);
         let text = edit::apply(&chapter.source.text(), &edits.iter().collect::<Vec<_>>());
         let blessed = crate::document::tests::page(&text).unwrap();
-        prop_assert_eq!(accept::edits(&blessed, &observed.seen, &observed.again), Vec::new());
+        prop_assert_eq!(accept::edits(&blessed, &observed.blocks, &observed.again), Vec::new());
     }
 }
 
@@ -417,7 +431,7 @@ fn captured_value_is_recorded_by_its_name() {
         .on("remove id-7 ${OTHER}", &[(0, "gone")]);
     let observed = run(&chapter, &cluster);
     assert_eq!(reports(&drifts(&chapter, &observed)), "");
-    assert_eq!(observed.seen[&1].steps[0].command, "cargo xtask remove ${MEMBER} ${OTHER}");
+    assert_eq!(observed.blocks[&1].steps[0].command, "cargo xtask remove ${MEMBER} ${OTHER}");
     let nothing = Fake::default().on("one", &[(0, "the member is [ID1]")]);
     let report = reports(&drifts(&chapter, &run(&chapter, &nothing)));
     assert!(report.contains("the output has no match for `capture=MEMBER`"), "{report}");
@@ -442,7 +456,7 @@ fn run_continues_after_the_unchanged_blocks() {
     left.truncate(1);
     let observed = super::resume(&good(&text("two")), &cluster, &run, &mut left, None);
     assert_eq!(reports(&drifts(&good(&text("two")), &observed)), "");
-    assert_eq!(observed.seen.keys().copied().collect::<Vec<_>>(), [1]);
+    assert_eq!(observed.blocks.keys().copied().collect::<Vec<_>>(), [1]);
     let asked = cluster.noted.lock().expect("not poisoned").join("\n");
     assert_eq!(asked.matches("one").count() - asked.matches("none").count(), 1, "{asked}");
 }
@@ -456,11 +470,11 @@ fn earlier_blocks_run_without_a_comparison() {
     let cluster = Fake::default()
         .on("one", &[(0, "no: the member is id-4")])
         .on("two", &[(0, "id-4 is lost")]);
-    let run = Run { blocks: 1..2, ..run_of(&|_| {}) };
+    let run = RunOptions { blocks: 1..2, ..run_of(&|_| {}) };
     let observed = super::chapter(&chapter, &cluster, &run);
     let report = reports(&drifts(&chapter, &observed));
     assert!(report.contains("block b") && report.contains("+ [ID1] is lost"), "{report}");
-    assert_eq!((drifts(&chapter, &observed).len(), observed.seen.len()), (1, 1));
+    assert_eq!((drifts(&chapter, &observed).len(), observed.blocks.len()), (1, 1));
 }
 
 #[test]
@@ -504,14 +518,14 @@ fn first_bless_captures_from_unexpected_output() {
     );
     let cluster = Fake::default().on("one", &[(0, "the word 5.1")]).on("three", &[(0, "some")]);
     let policy = &Policy { stop: Stop::Never, ..Policy::default() };
-    let run = Run { policy, ..run_of(&|_| {}) };
+    let run = RunOptions { policy, ..run_of(&|_| {}) };
     let observed = super::chapter(&chapter, &cluster, &run);
     let noted = cluster.noted.lock().expect("not poisoned").clone();
     assert!(noted.iter().any(|text| text.ends_with("two 5.1")), "{noted:?}");
     // In the third block, the `capture` pattern does not match the output. The runner reports this
     // error even in a run that never stops, as that of `accept`.
-    let trouble = observed.seen[&2].trouble.as_deref();
-    assert_eq!(trouble, Some("the output has no match for `capture=NONE`"));
+    let abort_reason = observed.blocks[&2].abort_reason.as_deref();
+    assert_eq!(abort_reason, Some("the output has no match for `capture=NONE`"));
 }
 
 /// A page whose only block saves this text in `/a`.

@@ -78,10 +78,10 @@ mod tests {
 
     use super::*;
     use crate::judge::masked_failures::failure;
-    use crate::record::Sign;
+    use crate::record::TrapEvent;
 
-    /// Runs a command in bash. Returns its output with its exit code, and its signs.
-    fn run(command: &str, is_watched: bool) -> (Vec<String>, Vec<Sign>) {
+    /// Runs a command in bash. Returns its output with its exit code, and its trap events.
+    fn run(command: &str, is_watched: bool) -> (Vec<String>, Vec<TrapEvent>) {
         let start = r#"__mark() { echo "$*"; }; __status() { return $1; }"#;
         let script = match is_watched {
             true => format!(
@@ -94,9 +94,10 @@ mod tests {
         };
         let output = std::process::Command::new("bash").args(["-c", &script]).output().unwrap();
         let text = String::from_utf8(output.stdout).unwrap();
-        let signs = text.lines().filter_map(|line| Sign::parse(line.strip_prefix("sign ")?));
+        let trap_events =
+            text.lines().filter_map(|line| TrapEvent::parse(line.strip_prefix("sign ")?));
         let lines = text.lines().filter(|line| !line.starts_with("sign "));
-        (lines.map(str::to_owned).collect(), signs.collect())
+        (lines.map(str::to_owned).collect(), trap_events.collect())
     }
 
     #[test]
@@ -117,9 +118,9 @@ mod tests {
             ("grep a /none | wc -l", "grep a /none"),
             ("ls /none; sleep 0 &", "ls /none"),
         ] {
-            let (lines, signs) = run(command, true);
-            let found = failure(command, &signs, &lines).map(|it| it.command);
-            assert_eq!(found.as_deref(), Some(expected), "{command}: {signs:?}");
+            let (lines, trap_events) = run(command, true);
+            let found = failure(command, &trap_events, &lines).map(|it| it.command);
+            assert_eq!(found.as_deref(), Some(expected), "{command}: {trap_events:?}");
             assert_eq!(lines, run(command, false).0, "{command}");
         }
     }
@@ -140,15 +141,18 @@ mod tests {
             "echo a; echo $_",
             "f=$(mktemp); echo 'false; false | cat; :' >$f; . $f; rm $f",
         ] {
-            let (lines, signs) = run(command, true);
-            assert_eq!(failure(command, &signs, &lines), None, "{command}: {signs:?}");
+            let (lines, trap_events) = run(command, true);
+            assert_eq!(failure(command, &trap_events, &lines), None, "{command}: {trap_events:?}");
             assert_eq!(lines, run(command, false).0, "{command}");
         }
     }
 
     #[test]
     fn each_job_is_noted() {
-        let (_, signs) = run("for a in 1 2 3; do sleep 0 & done", true);
-        assert!(matches!(signs[..], [Sign::Job(_), Sign::Job(_), Sign::Job(_)]), "{signs:?}");
+        let (_, trap_events) = run("for a in 1 2 3; do sleep 0 & done", true);
+        assert!(
+            matches!(trap_events[..], [TrapEvent::Job(_), TrapEvent::Job(_), TrapEvent::Job(_)]),
+            "{trap_events:?}"
+        );
     }
 }

@@ -8,7 +8,7 @@ use super::Runner;
 use crate::document::syntax::Command;
 use crate::document::{Action, Block};
 use crate::judge::units::{self, Health};
-use crate::record::{Observed, Unit};
+use crate::record::{ChapterResult, Unit};
 
 /// The time between two looks at a unit that has only just started.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
@@ -93,7 +93,11 @@ impl Runner<'_> {
     }
 
     /// Reports the units that do not work, if this is the last moment for that.
-    pub(super) fn report_units(&mut self, next: Option<&Block>, observed: &mut Observed) {
+    pub(super) fn report_failed_units(
+        &mut self,
+        next: Option<&Block>,
+        observed: &mut ChapterResult,
+    ) {
         if next.is_some_and(|next| !self.state.units.are_disturbed_by(next)) {
             return;
         }
@@ -119,7 +123,7 @@ impl Runner<'_> {
         &mut self,
         started: &mut Started,
         waited: Duration,
-        observed: &mut Observed,
+        observed: &mut ChapterResult,
     ) -> Option<Health> {
         started.update(self.units_of(&started.node, &started.unit.name)?.first()?);
         let Started { node, unit, block: index, since } = &*started;
@@ -135,10 +139,10 @@ impl Runner<'_> {
                 let lines = output.lines.iter().map(|line| self.line(block, line, false).shown());
                 masked_failure.output = lines.collect();
             }
-            for (_, seen) in observed.seen.range_mut(index..) {
+            for (_, seen) in observed.blocks.range_mut(index..) {
                 seen.failed_unit = Some(unit.name.clone());
             }
-            observed.late.push((*index, masked_failure));
+            observed.server_failures.push((*index, masked_failure));
         }
         Some(health)
     }

@@ -65,7 +65,7 @@ pub type MdBook = fn(&Project, Option<Texts>, &Path) -> anyhow::Result<()>;
 pub fn texts(project: &Project, is_draft: bool) -> anyhow::Result<Texts> {
     let pages = select::pages(project, &[])?;
     if !is_draft {
-        report::unlisted(project, &pages)?;
+        report::ensure_all_listed(project, &pages)?;
     }
     render::render_all(project, &pages, is_draft)
 }

@@ -238,7 +238,7 @@ mod tests {
     use super::*;
     use crate::judge::accept::renew;
     use crate::project::{Project, documents, inputs, records};
-    use crate::record::{Line, Seen};
+    use crate::record::{BlockResult, Line};
     use crate::render::chapter::Sources;
     use crate::render::page;
 
@@ -313,7 +313,7 @@ mod tests {
         let (command, lines) = ("ls".to_owned(), vec![WILDCARD.to_owned()]);
         let real = vec![vec![Line::of(chapter.rules.pieces(WILDCARD, &mut Default::default()))]];
         let step = StepRecord { command, lines, ..StepRecord::default() };
-        let seen = Seen { steps: vec![step], real, ..Seen::default() };
+        let seen = BlockResult { steps: vec![step], real, ..BlockResult::default() };
         let (seen, files) = (BTreeMap::from([(0, seen)]), BTreeMap::new());
         let record = renew::record(&chapter, &seen, &ChapterRecord::default(), &files);
         let sources = Sources::of(&record, &files);

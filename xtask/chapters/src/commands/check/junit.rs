@@ -100,7 +100,7 @@ fn suite(trial: &Trial) -> Suite {
         let label = format!("block {}", block.label());
         let drift = trial.drifts.iter().find(|drift| drift.label == label);
         reported.extend(drift.map(|drift| drift.label.as_str()));
-        let seen = trial.observed.seen.get(&index);
+        let seen = trial.observed.blocks.get(&index);
         let seconds = seen.map_or(0.0, |seen| seen.elapsed.as_secs_f64());
         let ending = match (drift, seen, &block.action) {
             (Some(drift), ..) => Ending::Failed(drift.report()),
@@ -108,8 +108,10 @@ fn suite(trial: &Trial) -> Suite {
             (None, None, Action::Provenance) => continue,
             (None, None, Action::File(_)) if chapter.header.making == Making::Nothing => continue,
             (None, None, Action::NotRun(reason)) => Ending::Skipped(reason.clone()),
-            _ if trial.known => Ending::Skipped(KNOWN.to_owned()),
-            _ => Ending::Skipped(trial.lacking.clone().unwrap_or_else(|| "not reached".into())),
+            _ if trial.is_cached => Ending::Skipped(KNOWN.to_owned()),
+            _ => Ending::Skipped(
+                trial.missing_feature.clone().unwrap_or_else(|| "not reached".into()),
+            ),
         };
         suite.case(
             &chapter.name,
@@ -138,7 +140,7 @@ mod tests {
     use crate::document::tests::chapter;
     use crate::judge::compare;
     use crate::project::Page;
-    use crate::record::{Seen, StepRecord};
+    use crate::record::{BlockResult, StepRecord};
 
     #[test]
     fn junit_has_one_case_for_each_block() {
@@ -148,16 +150,16 @@ mod tests {
                     @run id=d\n```console\n$ four\n```\n";
         let chapter = chapter(&text.replace("\\\"", "'")).expect("a chapter");
         let page = Page { path: "c.md".into(), chapter };
-        let mut trial = Trial::idle(&page);
+        let mut trial = Trial::not_run(&page);
         let step = |command: &str, line: &str| StepRecord {
             command: command.into(),
             lines: vec![line.into()],
             ..StepRecord::default()
         };
-        let seen = |step| Seen { steps: vec![step], ..Seen::default() };
+        let seen = |step| BlockResult { steps: vec![step], ..BlockResult::default() };
         let (one, two) = (seen(step("one", "2 > 1 \u{1b}[1m")), seen(step("two", "same")));
         trial.drifts.extend(compare::find_drift(&page.chapter, &page.chapter.blocks[0], &one));
-        trial.observed.seen.extend([(0, one), (1, two)]);
+        trial.observed.blocks.extend([(0, one), (1, two)]);
         let report = report(&[trial]);
         for part in [
             "<testsuites tests=\"4\" failures=\"1\" errors=\"0\" skipped=\"2\">",

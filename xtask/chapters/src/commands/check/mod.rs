@@ -32,7 +32,7 @@ use crate::judge::{Drift, Policy, Stop, size, stale};
 use crate::project::checked::{self, Note};
 use crate::project::provenance::Stamp;
 use crate::project::{Page, Project, documents, inputs, records};
-use crate::record::Observed;
+use crate::record::ChapterResult;
 use crate::render::plain;
 use crate::run::requirements::{self, Machine};
 use lab::paths::Exit;
@@ -54,13 +54,13 @@ pub fn run(
         ensure_writable(project, file)?;
     }
     if is_whole_book {
-        report::unlisted(project, &documents::all(project)?)?;
+        report::ensure_all_listed(project, &documents::all(project)?)?;
     }
     trial::prepare(project, pages, options)?;
 
     let check = Check::new(project, pages, options)?;
     let (trials, passed_on_retry) =
-        second_try::rounds(pages, options, &|page| check.check_chapter(page))?;
+        second_try::run_rounds(pages, options, &|page| check.check_chapter(page))?;
 
     if let Some(file) = &options.junit {
         fs::write(file, junit::report(&trials))?;
@@ -68,7 +68,7 @@ pub fn run(
     let mut has_passed =
         summary::print(project, &trials, &passed_on_retry, options.json, started.elapsed());
 
-    let has_run_all = trials.iter().all(|trial| trial.lacking.is_none());
+    let has_run_all = trials.iter().all(|trial| trial.missing_feature.is_none());
     if !has_run_all && is_ci() {
         eprintln!("error: this machine cannot run some chapters, but in CI all chapters must run");
         has_passed = false;
@@ -112,7 +112,7 @@ impl<'a> Check<'a> {
     fn new(project: &'a Project, pages: &[Page], options: &'a Options) -> anyhow::Result<Self> {
         let stamp = if project.is_book() { stamp::begin(project) } else { Stamp::default() };
         let has_needs = pages.iter().any(|page| !needed_features(page).is_empty());
-        let machine = if has_needs { requirements::ask()? } else { Machine::default() };
+        let machine = if has_needs { requirements::probe_machine()? } else { Machine::default() };
         let toolkit = match &lab::surroundings::get().toolkit {
             Some(program) if project.is_book() => fs::read(program)?,
             _ => Vec::new(),
@@ -132,14 +132,15 @@ impl<'a> Check<'a> {
     fn check_chapter(&self, page: &Page) -> anyhow::Result<Trial> {
         let Check { project, options, .. } = *self;
         let logs = project.logs(&page.chapter.name);
-        let mut trial = second_try::keep_going(page, &logs, options, self.skip_or_run(page))?;
+        let mut trial =
+            second_try::error_as_failed_trial(page, &logs, options, self.skip_or_run(page))?;
 
-        report::warnings(project, &trial.warnings);
+        report::print_warnings(project, &trial.warnings);
         if !options.json {
-            report::drifts(project, "", &trial.drifts);
+            report::print_drifts(project, "", &trial.drifts);
         }
         for drift in &mut trial.drifts {
-            drift.next = project.hint(&drift.next);
+            drift.advice = project.hint(&drift.advice);
             report::annotate(project, "error", &drift.at, &drift.report());
         }
         Ok(trial)
@@ -161,7 +162,7 @@ impl<'a> Check<'a> {
         }
         if let Some(why) = missing_feature(page, &self.machine) {
             note(options, &format!("chapter {}  not run here: {why}", chapter.name));
-            return Ok(Trial { lacking: Some(why), ..Trial::idle(page) });
+            return Ok(Trial { missing_feature: Some(why), ..Trial::not_run(page) });
         }
         self.run_chapter(page, cache_key)
     }
@@ -188,14 +189,19 @@ impl<'a> Check<'a> {
         if !may_use_cache || !has_same_key {
             return Ok(None);
         }
-        if !drifts_from_record(self.project, &Trial::idle(page))?.is_empty() {
+        if !drifts_from_record(self.project, &Trial::not_run(page))?.is_empty() {
             return Ok(None);
         }
 
         let Note { fired, daemons, pictures, circumstances, .. } = last_pass;
-        let observed = Observed { fired, daemons, figures: pictures, ..Observed::default() };
+        let observed = ChapterResult {
+            matched_rules: fired,
+            daemons,
+            figures: pictures,
+            ..ChapterResult::default()
+        };
         let circumstances = Some(circumstances);
-        Ok(Some(Trial { known: true, observed, circumstances, ..Trial::idle(page) }))
+        Ok(Some(Trial { is_cached: true, observed, circumstances, ..Trial::not_run(page) }))
     }
 
     /// Runs a chapter, compares it with its record, and notes whether it has passed.
@@ -235,14 +241,16 @@ impl<'a> Check<'a> {
     /// stamps the book.
     fn finish_book(self, trials: &[Trial], have_all_passed: bool) -> anyhow::Result<bool> {
         // After a failure, a redaction rule may be unused only because its block did not run.
-        let fired_rules = trials.iter().flat_map(|trial| &trial.observed.fired).collect();
-        let errors = errors_of_book(self.project, have_all_passed.then_some(&fired_rules))?;
+        let matched_rules = trials.iter().flat_map(|trial| &trial.observed.matched_rules).collect();
+        let errors = errors_of_book(self.project, have_all_passed.then_some(&matched_rules))?;
         for error in &errors {
             eprintln!("error: {error}");
         }
 
-        // The stamp of quorate's own book names the programs of its nodes, so these must have run.
-        let is_stamp_complete = !self.project.is_own() || trials.iter().all(|trial| !trial.known);
+        // The stamp of quorate's own book lists the program versions on the nodes. A cached
+        // chapter has started no nodes, so its versions would be missing.
+        let is_stamp_complete =
+            !self.project.is_own() || trials.iter().all(|trial| !trial.is_cached);
         if have_all_passed && errors.is_empty() && is_stamp_complete {
             let stamp = self.stamp.into_inner().unwrap_or_else(PoisonError::into_inner);
             stamp::finish(self.project, stamp, trials)?;
@@ -260,7 +268,7 @@ fn note_of_pass(trial: &Trial, inputs: String, cache_key: Option<String>) -> Not
         pictures: trial.observed.figures.clone(),
         // A note does not keep warnings, so a chapter that has some must run again.
         key: if trial.warnings.is_empty() { cache_key } else { None },
-        fired: trial.observed.fired.clone(),
+        fired: trial.observed.matched_rules.clone(),
     }
 }
 
@@ -278,16 +286,16 @@ fn drifts_from_record(project: &Project, trial: &Trial) -> anyhow::Result<Vec<Dr
         drifts = plain::drifts(project, chapter, record);
     }
     drifts.extend(stale::secrets(chapter, record));
-    for (index, seen) in &trial.observed.seen {
-        drifts.extend(stale::figure(chapter, &chapter.blocks[*index], seen, record));
+    for (index, block_result) in &trial.observed.blocks {
+        drifts.extend(stale::figure(chapter, &chapter.blocks[*index], block_result, record));
     }
 
     drifts.retain(|drift| trial.drifts.iter().all(|reported| reported.label != drift.label));
     Ok(drifts)
 }
 
-/// The features that `doctor` must confirm. On nodes without an agent, an event reports by itself
-/// if the machine cannot do it.
+/// The features of this machine that must be probed before a chapter runs. Nodes without an agent
+/// need no probe: there, an event such as `partition` reports by itself if the machine lacks one.
 fn needed_features(page: &Page) -> &[Need] {
     let header = &page.chapter.header;
     if header.needs_toolkit() { &header.needs } else { &[] }
@@ -304,15 +312,15 @@ fn missing_feature(page: &Page, machine: &Machine) -> Option<String> {
 }
 
 /// Finds the errors that no single chapter shows: a general redaction rule that is not among the
-/// `fired_rules`, if these are known, and a missed size requirement, such as too few commands.
+/// `matched_rules`, if these are known, and a missed size requirement, such as too few commands.
 fn errors_of_book(
     project: &Project,
-    fired_rules: Option<&BTreeSet<&String>>,
+    matched_rules: Option<&BTreeSet<&String>>,
 ) -> anyhow::Result<Vec<String>> {
     let mut errors = Vec::new();
-    if let Some(fired_rules) = fired_rules {
+    if let Some(matched_rules) = matched_rules {
         let rules = records::rules(project)?;
-        let unused = rules.general().filter(|name| !fired_rules.contains(&(*name).to_owned()));
+        let unused = rules.general().filter(|name| !matched_rules.contains(&(*name).to_owned()));
         errors.extend(unused.map(|name| {
             format!("redaction rule `{name}` matched nothing; remove it or limit its scope")
         }));

@@ -55,7 +55,7 @@ pub(super) fn entry(project: &Project, trial: &Trial) -> Option<PageEntry> {
     let reached = |index: usize| {
         if trial.drifts.iter().any(|drift| drift.is_of(&chapter.blocks[index])) {
             Reached::Failed
-        } else if trial.known || trial.observed.seen.contains_key(&index) {
+        } else if trial.is_cached || trial.observed.blocks.contains_key(&index) {
             Reached::Passed
         } else {
             Reached::No
@@ -63,7 +63,7 @@ pub(super) fn entry(project: &Project, trial: &Trial) -> Option<PageEntry> {
     };
     let record = CheckRecord {
         circumstances: trial.circumstances.clone(),
-        has_passed: trial.drifts.is_empty() && trial.lacking.is_none(),
+        has_passed: trial.drifts.is_empty() && trial.missing_feature.is_none(),
         blocks: checked_blocks(chapter, &reached),
         pictures: trial.observed.figures.clone(),
     };

@@ -14,7 +14,7 @@ use crate::project::Page;
 /// Handles a chapter that could not run. With `--keep-going` or `--again`, converts the error to an
 /// ordinary failed result, so that the other chapters still run. `logs` is the folder for the logs
 /// of the chapter's nodes.
-pub(crate) fn keep_going(
+pub(crate) fn error_as_failed_trial(
     page: &Page,
     logs: &Path,
     options: &Options,
@@ -26,7 +26,7 @@ pub(crate) fn keep_going(
             let diff = format!("{failure:#}").lines().map(|line| format!("  {line}")).collect();
             let drift =
                 Drift { diff, ..Drift::of_chapter(&page.chapter, "could not be run", next) };
-            Ok(Trial { drifts: vec![drift], ..Trial::idle(page) })
+            Ok(Trial { drifts: vec![drift], ..Trial::not_run(page) })
         }
         trial => trial,
     }
@@ -34,7 +34,7 @@ pub(crate) fn keep_going(
 
 /// Runs the chapters in `pages` as many times as `--repeat` specifies. Returns their results, and
 /// the names of the chapters that passed only on a second try.
-pub(super) fn rounds(
+pub(super) fn run_rounds(
     pages: &[Page],
     options: &Options,
     one: &(dyn Fn(&Page) -> anyhow::Result<Trial> + Sync),
@@ -103,7 +103,8 @@ mod tests {
 
     fn lost(page: &Page) -> Trial {
         let options = Options { again: true, ..Options::default() };
-        keep_going(page, Path::new("/logs"), &options, no_cluster()).expect("others go on")
+        error_as_failed_trial(page, Path::new("/logs"), &options, no_cluster())
+            .expect("others go on")
     }
 
     #[test]
@@ -112,7 +113,8 @@ mod tests {
         let going = Options { keep_going: true, ..Options::default() };
         let again = Options { again: true, ..Options::default() };
         for options in [going, again] {
-            let trial = keep_going(&page, logs, &options, no_cluster()).expect("others go on");
+            let trial =
+                error_as_failed_trial(&page, logs, &options, no_cluster()).expect("others go on");
             let [drift] = trial.drifts.as_slice() else { panic!("{:?}", trial.drifts) };
             assert_eq!(
                 drift.report(),
@@ -120,7 +122,7 @@ mod tests {
                  not well\n  h2 | a line\n  the logs of its nodes, if any, are in /logs/one\n"
             );
         }
-        let ends = keep_going(&page, logs, &Options::default(), no_cluster());
+        let ends = error_as_failed_trial(&page, logs, &Options::default(), no_cluster());
         assert!(ends.is_err(), "by default, an error ends the run");
     }
 
@@ -128,14 +130,14 @@ mod tests {
     fn only_failed_chapters_run_again_one_at_a_time() {
         let mut round = vec![
             lost(&page("lost")),
-            Trial::idle(&page("fine")),
+            Trial::not_run(&page("fine")),
             lost(&page("shaky")),
-            Trial { known: true, ..Trial::idle(&page("known")) },
+            Trial { is_cached: true, ..Trial::not_run(&page("known")) },
         ];
         let tried = RefCell::new(Vec::new());
         let play = |page: &Page| {
             tried.borrow_mut().push(page.chapter.name.clone());
-            Ok(if page.chapter.name == "shaky" { Trial::idle(page) } else { lost(page) })
+            Ok(if page.chapter.name == "shaky" { Trial::not_run(page) } else { lost(page) })
         };
         let fine = once_more(&mut round, &play).expect("others go on");
         assert_eq!(tried.into_inner(), ["lost", "shaky"]);

@@ -64,7 +64,7 @@ fn version_in(lines: &[String]) -> Option<String> {
 pub(crate) fn finish(project: &Project, mut stamp: Stamp, all: &[Trial]) -> anyhow::Result<()> {
     stamp.ended = now();
     if all.iter().any(|trial| trial.page.chapter.header.needs_toolkit()) {
-        let machine = requirements::ask()?;
+        let machine = requirements::probe_machine()?;
         stamp.versions.extend(machine.engine().map(|text| ("engine".to_owned(), text.to_owned())));
         stamp.faults = machine.faults();
         stamp.image = lab::image_key()?;
@@ -72,17 +72,17 @@ pub(crate) fn finish(project: &Project, mut stamp: Stamp, all: &[Trial]) -> anyh
     let before = provenance::last(project).unwrap_or_default();
     for Trial { page: Page { chapter, .. }, observed, .. } in all {
         // A chapter that the cache has skipped keeps the times of its last run.
-        if observed.seen.is_empty() {
+        if observed.blocks.is_empty() {
             for label in chapter.blocks.iter().map(|block| block.label()) {
                 stamp.elapsed.extend(before.elapsed.get(&label).map(|seconds| (label, *seconds)));
             }
         }
-        for (index, seen) in &observed.seen {
+        for (index, seen) in &observed.blocks {
             let label = chapter.blocks[*index].label();
             stamp.elapsed.insert(label, rounded(seen.elapsed));
         }
-        let took: Duration = observed.seen.values().map(|seen| seen.elapsed).sum();
-        if !observed.seen.is_empty() {
+        let took: Duration = observed.blocks.values().map(|seen| seen.elapsed).sum();
+        if !observed.blocks.is_empty() {
             stamp.chapters.insert(chapter.name.clone(), rounded(took));
         } else if let Some(seconds) = before.chapters.get(&chapter.name) {
             stamp.chapters.insert(chapter.name.clone(), *seconds);

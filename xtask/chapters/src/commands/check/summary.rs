@@ -44,7 +44,7 @@ impl Counts {
 
 /// The blocks that ran and passed all checks.
 fn matched(trial: &Trial) -> impl Iterator<Item = &Block> {
-    let ran = trial.observed.seen.keys().map(|at| &trial.page.chapter.blocks[*at]);
+    let ran = trial.observed.blocks.keys().map(|at| &trial.page.chapter.blocks[*at]);
     ran.filter(|block| !trial.drifts.iter().any(|drift| drift.is_of(block)))
 }
 
@@ -66,7 +66,8 @@ fn made_by_run(block: &Block) -> bool {
 
 /// Names the chapters that have passed, but prove little.
 fn notes(all: &[Trial]) -> Vec<Problem> {
-    let passed = all.iter().filter(|trial| trial.drifts.is_empty() && trial.lacking.is_none());
+    let passed =
+        all.iter().filter(|trial| trial.drifts.is_empty() && trial.missing_feature.is_none());
     let mut notes = Vec::new();
     for trial in passed {
         notes.extend(proof::package_note(&trial.page.chapter));
@@ -100,7 +101,7 @@ pub(crate) fn print(
     let warnings: Vec<&Drift> = all.iter().flat_map(|one| &one.warnings).collect();
     let absent: Vec<_> = all
         .iter()
-        .filter_map(|one| Some((one.page.chapter.name.as_str(), one.lacking.as_ref()?)))
+        .filter_map(|one| Some((one.page.chapter.name.as_str(), one.missing_feature.as_ref()?)))
         .collect();
     let notes = notes(all);
     for note in &notes {
@@ -112,10 +113,10 @@ pub(crate) fn print(
             serde_json::json!({"file": file, "line": at.line, "what": message})
         };
         let pages = Vec::from_iter(all.iter().filter_map(|trial| pages::entry(project, trial)));
-        let ran: usize = all.iter().map(|one| one.observed.seen.len()).sum();
+        let ran: usize = all.iter().map(|one| one.observed.blocks.len()).sum();
         let entry = |drift: &&Drift| {
             serde_json::json!({"file": &*drift.at.file, "line": drift.at.line, "what": drift.what,
-                "label": drift.label, "diff": drift.diff, "next": drift.next})
+                "label": drift.label, "diff": drift.diff, "next": drift.advice})
         };
         let report = serde_json::json!({"v": 1, "blocks": counts.total, "ran": ran,
             "hidden": hidden, "not_run": not_run, "exit_only": exit_only, "compared": compared,
@@ -132,7 +133,7 @@ pub(crate) fn print(
     };
     let warned = some(warnings.len(), if warnings.len() == 1 { "warning" } else { "warnings" });
     let other = some(counts.other, "other differences") + &warned;
-    let known = all.iter().filter(|one| one.known).count();
+    let known = all.iter().filter(|one| one.is_cached).count();
     let known = some(known, "unchanged chapters skipped");
     let absent = some(absent.len(), "chapters cannot run here");
     if let Some(line) = second_try::describe(second) {
@@ -167,7 +168,7 @@ mod tests {
     use super::*;
     use crate::document::tests::chapter;
     use crate::project::Page;
-    use crate::record::{Observed, Outputs, Seen};
+    use crate::record::{BlockResult, ChapterResult, Outputs};
 
     #[test]
     fn a_block_with_several_differences_counts_once() {
@@ -181,7 +182,7 @@ mod tests {
             label,
             what: String::new(),
             diff: Vec::new(),
-            next: String::new(),
+            advice: String::new(),
         };
         let mut inside = at(0);
         inside.line += 1;
@@ -192,9 +193,9 @@ mod tests {
             drift(inside, format!("file shown at {}", at(2))),
             drift(page.chapter.source.at(0), "fence".into()),
         ];
-        let seen: Outputs = (0..3).map(|at| (at, Seen::default())).collect();
-        let observed = Observed { seen, ..Observed::default() };
-        let all = [Trial { observed, drifts, ..Trial::idle(&page) }];
+        let seen: Outputs = (0..3).map(|at| (at, BlockResult::default())).collect();
+        let observed = ChapterResult { blocks: seen, ..ChapterResult::default() };
+        let all = [Trial { observed, drifts, ..Trial::not_run(&page) }];
         let wanted = Counts { total: 3, drifted: 2, matched: 1, other: 1 };
         assert_eq!(Counts::of(&all), wanted);
     }

@@ -8,7 +8,7 @@ use regex::Regex;
 
 use crate::document::directives::{comments, relative};
 use crate::document::markup::{Part, is_fence};
-use crate::document::notation::ONLY_PLAIN;
+use crate::document::notation::PLAIN_ONLY_SUFFIX;
 use crate::document::source::{Read, beside};
 use crate::document::syntax::Command;
 use crate::document::{At, Source, braces, digest};
@@ -184,7 +184,9 @@ impl Old {
 
         while line < lines.len() {
             let Some(code) = Part::fence(lines, line) else {
-                text.extend(Some(lines[line].clone()).filter(|own| !own.ends_with(ONLY_PLAIN)));
+                text.extend(
+                    Some(lines[line].clone()).filter(|own| !own.ends_with(PLAIN_ONLY_SUFFIX)),
+                );
                 line += 1;
                 continue;
             };

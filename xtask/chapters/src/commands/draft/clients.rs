@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use regex::Regex;
 
 use super::scan::Code;
-use crate::document::markup::{client_prompt, is_remark};
+use crate::document::markup::{client_prompt, is_blank_or_comment};
 
 /// All prompts of a client, the names of its programs, and its usual command.
 const KNOWN: [[&str; 3]; 9] = [
@@ -39,7 +39,7 @@ impl Session {
             KNOWN.map(|[prompt, ..]| Regex::new(&format!("^(?:{prompt})")).expect("a constant"))
         });
         let searched = if has_commands { lines.len() } else { 1 };
-        let mut lines = lines.iter().filter(|line| !is_remark(line)).take(searched);
+        let mut lines = lines.iter().filter(|line| !is_blank_or_comment(line)).take(searched);
         let shown = lines.find_map(|line| client_prompt(line))?;
 
         let name = shown.trim_start_matches('(').split(['>', ')', '(', '[', ':', ' ']).next()?;

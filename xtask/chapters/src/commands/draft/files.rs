@@ -8,7 +8,7 @@ use super::programs;
 use super::prose::{self, has_word, regex};
 use super::scan::{Code, Page};
 use crate::document::directives::editors::{self, Opened};
-use crate::document::markup::{NamedPrompt, Part, is_remark};
+use crate::document::markup::{NamedPrompt, Part, is_blank_or_comment};
 use crate::document::syntax::Command;
 
 /// Readers add their lines to these files, and never replace them.
@@ -145,7 +145,7 @@ fn saving(text: &str, path: &str, body: &[String], is_created: bool) -> Option<&
         return None;
     }
 
-    let lines = Vec::from_iter(body.iter().filter(|line| !is_remark(line)));
+    let lines = Vec::from_iter(body.iter().filter(|line| !is_blank_or_comment(line)));
     // Lines at the end of a nested file would stand outside the part that they belong to.
     let is_nested = [".json", ".xml", ".yaml", ".yml", ".lua", ".php", "nginx.conf"]
         .iter()

@@ -7,7 +7,7 @@ use regex::Regex;
 use super::clients::Session;
 use super::own_programs::OwnPrograms;
 use super::{files, prose, shape};
-use crate::document::directives::comments::{self, after_front_matter, own_text};
+use crate::document::directives::comments::{self, after_front_matter, directive_text};
 use crate::document::directives::steps::{self, Prompt};
 use crate::document::header::FenceKind;
 use crate::document::markup::{self, Part, margin};
@@ -137,11 +137,11 @@ pub(super) fn page<'s>(source: &'s Source, own: &OwnPrograms, shared: &toml::Tab
     let mut line = page.start;
     while line < lines.len() {
         if let Some(part) = Part::fence(lines, line).or_else(|| indented(source, line, own)) {
-            let part = part.declared_by(page.header.as_ref().unwrap_or(&page.defaults));
+            let part = part.with_kind_from(page.header.as_ref().unwrap_or(&page.defaults));
             let first_line = line;
             line = part.span.1;
             let prompt = own_prompt(&part);
-            let first = part.frame.body.iter().find(|line| !markup::is_remark(line));
+            let first = part.frame.body.iter().find(|line| !markup::is_blank_or_comment(line));
             let has_login = first
                 .and_then(|line| markup::NamedPrompt::of(line))
                 .is_some_and(|prompt| prompt.user.is_some());
@@ -164,7 +164,7 @@ pub(super) fn page<'s>(source: &'s Source, own: &OwnPrograms, shared: &toml::Tab
                 prompt,
             });
         } else if let Some((comment, true)) = Part::comment(lines, line) {
-            match own_text(&comment) {
+            match directive_text(&comment) {
                 Some(text) if is_directive(&text) => {
                     let (name, words) = name_and_words(text.trim_start());
                     let is_hidden = words.split_whitespace().any(|word| word == "hide");
@@ -197,7 +197,7 @@ pub(super) fn page<'s>(source: &'s Source, own: &OwnPrograms, shared: &toml::Tab
 
 /// A wrong header counts as one with a single node. A check reports it.
 fn header(keys: &str, source: &Source, shared: &toml::Table) -> Header {
-    use crate::document::header::{idle, keys_of_page, of_table};
+    use crate::document::header::{keys_of_page, of_table, without_nodes};
     let at = source.at(0);
     let header = keys_of_page(keys, &at).and_then(|mut table| {
         table.remove("after");
@@ -206,7 +206,7 @@ fn header(keys: &str, source: &Source, shared: &toml::Table) -> Header {
         }
         of_table(&table, &at)
     });
-    header.unwrap_or_else(|_| idle())
+    header.unwrap_or_else(|_| without_nodes())
 }
 
 /// The indented code that starts at this line, after an empty one.

@@ -202,7 +202,11 @@ fn open_question_keeps_its_block_from_running() {
 
         let page =
             directives::read("p.md", &drafted("p.md", &text.replace('|', "\n")), &no_file).unwrap();
-        assert_eq!(page.blocks.iter().filter(|block| !block.action.is_idle()).count(), 2, "{text}");
+        assert_eq!(
+            page.blocks.iter().filter(|block| !block.action.never_runs()).count(),
+            2,
+            "{text}"
+        );
     }
 }
 

@@ -23,9 +23,9 @@ use super::report;
 use crate::document::{Block, Chapter, Making, printable};
 use crate::judge::{Policy, Stop, accept, stale};
 use crate::project::{self, Project, documents, records};
-use crate::record::Observed;
+use crate::record::ChapterResult;
 use crate::run::single::Audience;
-use crate::run::{self, Run};
+use crate::run::{self, RunOptions};
 use lab::paths::Exit;
 
 /// Runs saved blocks until the process ends. `show` builds the preview of a book again.
@@ -146,7 +146,7 @@ impl Author<'_> {
             return Ok(true);
         }
         if chapter.is_recorded && old.is_some() {
-            self.record(saved, Observed::default())?;
+            self.record(saved, ChapterResult::default())?;
         }
         Ok(false)
     }
@@ -187,8 +187,8 @@ impl Author<'_> {
         let policy = &Policy {
             stop: Stop::AtDifference,
             is_strict: project.overrides.is_strict(chapter),
-            writes_output: !new.is_empty(),
-            new,
+            may_update_page: !new.is_empty(),
+            new_blocks: new,
             ..Policy::default()
         };
         let progress = |block: &Block| {
@@ -197,7 +197,7 @@ impl Author<'_> {
             let text = format!("  {count:>7}  {:<28} {}", block.label(), block.place_name());
             eprintln!("{}", printable(text.trim_end()));
         };
-        let run = Run {
+        let run = RunOptions {
             read: &|path| project::inputs::read_shown(project, path),
             policy,
             blocks: nodes.left.len()..chapter.blocks.len(),
@@ -212,11 +212,11 @@ impl Author<'_> {
         let verdict = policy.judge(chapter, &observed);
         let has_failed = |block: &Block| verdict.drifts.iter().any(|drift| drift.is_of(block));
         nodes.passed = chapter.blocks.iter().position(has_failed).unwrap_or(nodes.left.len());
-        report::warnings(project, &verdict.warnings);
+        report::print_warnings(project, &verdict.warnings);
         if nodes.has_leftovers && !verdict.drifts.is_empty() {
             eprintln!("note: these nodes keep what earlier runs did; press Enter for new ones");
         }
-        report::drifts(project, "", &verdict.drifts);
+        report::print_drifts(project, "", &verdict.drifts);
         let result = if verdict.drifts.is_empty() { "passes" } else { "fails" };
         let seconds = since.elapsed().as_secs_f64();
         eprintln!("{}  {result} after {seconds:.2} s; ready for the next edit", chapter.name);
@@ -224,10 +224,10 @@ impl Author<'_> {
         nodes.page = saved.clone();
         let nodes = self.nodes.insert(nodes);
         if chapter.is_recorded {
-            observed.seen.retain(|index, _| *index < nodes.passed);
-            accept::hold_elected(chapter, &policy.new, &mut observed);
+            observed.blocks.retain(|index, _| *index < nodes.passed);
+            accept::hold_elected(chapter, &policy.new_blocks, &mut observed);
             accept::hold_consequences(chapter, &mut observed);
-            let first = observed.seen.keys().next().copied();
+            let first = observed.blocks.keys().next().copied();
             let is_recorded = self.record(saved, observed);
             if let Some(nodes) = &mut self.nodes {
                 match is_recorded {
@@ -242,7 +242,7 @@ impl Author<'_> {
     }
 
     /// Writes and records the output. Returns `false` if the page was saved again meanwhile.
-    fn record(&self, saved: &mut SavedPage, observed: Observed) -> anyhow::Result<bool> {
+    fn record(&self, saved: &mut SavedPage, observed: ChapterResult) -> anyhow::Result<bool> {
         let manner = Manner { yes: true, fresh: false, hidden: false };
         let accepted = save(self.project, saved.chapter(), observed, &saved.files, manner);
         let Ok(Some(accepted)) = accepted else {

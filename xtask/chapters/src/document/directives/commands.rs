@@ -76,7 +76,7 @@ impl PageReader<'_> {
         page.is_plain_transcript =
             is_undivided && uses_root_shell && has_only_dollar_commands(code, &steps);
         if page.has_prompts {
-            page.failure = shown_failure(&words);
+            page.announced_failure = shown_failure(&words);
         }
 
         if is_undivided {
@@ -163,11 +163,13 @@ impl PageReader<'_> {
             }
 
             let dialogue = steps.iter().rfind(|step| step.role == Role::Dialogue);
-            let may_be_elsewhere = has_shown_output || !is_last;
+            let may_be_in_other_block = has_shown_output || !is_last;
             has_shown_output |= steps.iter().any(Step::expects_text);
             let share_page = InPage {
                 client: dialogue.map(|step| Client::shown(&step.command)),
-                failure: page.failure.map(|failure| Failure { may_be_elsewhere, ..failure }),
+                announced_failure: page
+                    .announced_failure
+                    .map(|failure| Failure { may_be_in_other_block, ..failure }),
                 code_start: if is_last { page.code_start } else { None },
                 is_user_optional: page.user.is_none(),
                 user: page.user.clone().or(user),
@@ -211,7 +213,7 @@ fn has_only_dollar_commands(code: &Part, steps: &[Step]) -> bool {
 fn shown_failure(words: &Words) -> Option<Failure> {
     match words.value("exit") {
         Some(exit) if !words.has("bg") && !exit.contains(',') => {
-            Some(Failure { code: exit.parse().ok(), may_be_elsewhere: false })
+            Some(Failure { code: exit.parse().ok(), may_be_in_other_block: false })
         }
         _ => None,
     }

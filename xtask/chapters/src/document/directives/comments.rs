@@ -276,7 +276,7 @@ impl Expectation {
 }
 
 /// The text of a header or a directive.
-pub(crate) fn own_text(comment: &Part) -> Option<String> {
+pub(crate) fn directive_text(comment: &Part) -> Option<String> {
     comment.text().trim_start_matches(' ').strip_prefix("quorate:").map(str::to_owned)
 }
 
@@ -289,7 +289,7 @@ pub(crate) fn own_comments(source: &Source) -> Vec<(Part, String)> {
             line = code.span.1;
         } else if let Some((comment, is_alone)) = Part::comment(&source.lines, line) {
             line = comment.span.1;
-            found.extend(own_text(&comment).filter(|_| is_alone).map(|text| (comment, text)));
+            found.extend(directive_text(&comment).filter(|_| is_alone).map(|text| (comment, text)));
         }
         line += 1;
     }

@@ -8,7 +8,7 @@ use super::reader::PageReader;
 use super::words::Words;
 use crate::document::console::InPage;
 use crate::document::markup::{Part, margin};
-use crate::document::notation::{DIRECTIVES, ONLY_PLAIN, name_and_words};
+use crate::document::notation::{DIRECTIVES, PLAIN_ONLY_SUFFIX, name_and_words};
 use crate::document::{Action, Block, Layout, Problem, Step, problem};
 
 impl PageReader<'_> {
@@ -61,7 +61,7 @@ impl PageReader<'_> {
     }
 
     fn is_plain_only(&self, line: usize) -> bool {
-        self.lines.get(line).is_some_and(|text| text.ends_with(ONLY_PLAIN))
+        self.lines.get(line).is_some_and(|text| text.ends_with(PLAIN_ONLY_SUFFIX))
     }
 
     /// Finds the fenced or indented code below the directive `name`, and moves `last_line` past it.

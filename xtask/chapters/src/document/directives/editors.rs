@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::document::markup::{NamedPrompt, Part, after_dollar, is_remark};
+use crate::document::markup::{NamedPrompt, Part, after_dollar, is_blank_or_comment};
 use crate::document::syntax::{self, Command};
 
 const EDITORS: [&str; 8] = ["vi", "vim", "nvim", "nano", "emacs", "editor", "sudoedit", "$EDITOR"];
@@ -48,7 +48,7 @@ pub(crate) fn divide(code: &Part) -> Vec<Section> {
         }
 
         let Some(Section { part, file }) = sections.last_mut() else {
-            if is_remark(text) {
+            if is_blank_or_comment(text) {
                 continue;
             }
             return Vec::new();

@@ -44,7 +44,7 @@ pub(super) fn finish_block(source: &Source, block: &mut Block) -> Vec<Problem> {
 
 /// Adds the commands, their expected output and the way of comparing it to a block's digest.
 fn complete_digest(initial_digest: &str, console: &Console) -> String {
-    let how = ["exact", "subset", "unordered", "json"][console.how as usize];
+    let how = ["exact", "subset", "unordered", "json"][console.match_mode as usize];
     let mut parts = vec![initial_digest.to_owned(), how.to_owned()];
     parts.extend(console.page.vary.iter().map(|regex| regex.as_str().to_owned()));
     for step in &console.steps {

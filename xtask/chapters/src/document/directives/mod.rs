@@ -60,6 +60,7 @@ pub(crate) fn read_as(
     }
     let PageReader { mut header, mut blocks, skipped, mut problems, .. } = reader;
 
+    // Several blocks may type into one running client, such as `psql`.
     sessions::join(&mut blocks);
     // A block with a mistake is missing from the list, so the order of the others proves nothing.
     if problems.is_empty() {
@@ -67,7 +68,7 @@ pub(crate) fn read_as(
     }
 
     for block in &mut blocks {
-        block.at = source.at(block.span.0);
+        block.at = source.at(block.first_line());
         problems.extend(finish::finish_block(&source, block));
     }
     // A key is derived from the digest, which is complete only after `finish_block`.
@@ -103,7 +104,8 @@ fn assign_record_keys(blocks: &mut [Block], path: &str) {
     }
 }
 
-/// Reports each `recording` whose `from` and `to` select no earlier blocks.
+/// A `recording` animates the earlier blocks between its `from` and `to`. Reports each one that
+/// selects no such blocks.
 fn check_recordings(blocks: &[Block]) -> Vec<Problem> {
     let mut problems = Vec::new();
     for block in blocks {
@@ -128,7 +130,8 @@ fn add_needs_of_events(header: &mut Header, blocks: &[Block]) {
     }
 }
 
-/// Notes which of the header's packages the reader installs in a visible block.
+/// Notes which of the header's packages the reader installs in a visible block. These are not
+/// preinstalled, but only offered in the nodes' package repository.
 fn offer_installed_packages(header: &mut Header, blocks: &[Block]) {
     let Some(machines) = &mut header.machines else { return };
 

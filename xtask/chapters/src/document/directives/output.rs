@@ -77,8 +77,10 @@ fn set_patterns(console: &mut Console, code: &Part) {
 /// Makes `code` the expected output of all commands of a block that shows no output itself.
 fn set_expected_output(console: &mut Console, code: &Part, layout: Layout, how: Option<Match>) {
     // For a background command, the block by default only waits until these lines appear.
-    let waits_for_lines = matches!(console.mode, Mode::Start(_)) && console.how == Match::Exact;
-    console.how = how.unwrap_or(if waits_for_lines { Match::Subset } else { console.how });
+    let waits_for_lines =
+        matches!(console.mode, Mode::Start(_)) && console.match_mode == Match::Exact;
+    console.match_mode =
+        how.unwrap_or(if waits_for_lines { Match::Subset } else { console.match_mode });
 
     if let (Mode::Run, Some(last)) = (&console.mode, console.steps.last()) {
         console.steps.push(last.whole_output(layout));

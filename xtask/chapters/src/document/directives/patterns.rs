@@ -145,7 +145,7 @@ pub(crate) fn edits_for_own_patterns(chapter: &Chapter, block: &Block) -> Vec<Ed
     };
 
     let Some((first, last)) = console.page.expectation else { return Vec::new() };
-    let how = ["", "match=subset", "match=unordered", "match=json"][console.how as usize];
+    let how = ["", "match=subset", "match=unordered", "match=json"][console.match_mode as usize];
     let (words, lines) = (how.to_owned(), hidden.expected.clone());
     let comment = Expectation { words, lines, layout: hidden.layout };
     let at = chapter.source.at(first);

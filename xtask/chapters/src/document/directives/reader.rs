@@ -48,7 +48,7 @@ impl<'s> PageReader<'s> {
             rules,
             read_file,
             lines: &[],
-            header: header::idle(),
+            header: header::without_nodes(),
             pending_header: None,
             pending_setup: setup,
             code_line: None,

@@ -9,8 +9,10 @@ use super::reader::PageReader;
 use super::words::Words;
 use super::{comments, includes};
 use crate::document::header::{self, FenceKind, NO_HEADER};
-use crate::document::markup::{self, Part, Skipped, is_fence, is_remark, margin, starts_commands};
-use crate::document::notation::{ONLY_PLAIN, name_and_words};
+use crate::document::markup::{
+    self, Part, Skipped, is_blank_or_comment, is_fence, margin, starts_commands,
+};
+use crate::document::notation::{PLAIN_ONLY_SUFFIX, name_and_words};
 use crate::document::{Action, At, Block, Layout, Made, Problem, problem};
 
 /// The reasons why commands are skipped.
@@ -21,11 +23,13 @@ const INCLUDED: &str = "it is included from another file";
 const ADD_DIRECTIVE: &str = "mark it with `run`, or with `skip \"REASON\"`";
 
 impl PageReader<'_> {
-    /// Reads one page of the chain. Most mistakes are collected in `problems`. The reading stops at
-    /// an unclosed comment, and at the header if it, the shared script or anything before is wrong.
+    /// Reads one page: the chapter itself, or one of the pages that run before it.
+    ///
+    /// Most mistakes are collected in `problems`. An error is returned only for an unclosed
+    /// comment, and for a mistake in the header, above the header, or in the shared setup script.
     pub(super) fn scan_page(&mut self, page: Link) -> Result<(), Vec<Problem>> {
         let all_lines = &self.source.lines;
-        self.header = header::idle();
+        self.header = header::without_nodes();
         self.pending_header = page.header;
         self.lines = &all_lines[..page.lines.end];
         // The earlier pages report their own skipped code.
@@ -43,13 +47,13 @@ impl PageReader<'_> {
         self.code_line = None;
         if let Some(code) = Part::fence(self.lines, line) {
             self.code_line = Some(line);
-            let code = code.declared_by(&self.header);
+            let code = code.with_kind_from(&self.header);
             let new_block = self.blocks.len();
-            if let Err(problems) = self.read_bare_code(&code, &self.source.at(line)) {
+            if let Err(problems) = self.read_code_without_directive(&code, &self.source.at(line)) {
                 self.problems.extend(problems);
             }
-            self.widen_extent(new_block, line);
-            Ok(code.span.1)
+            self.extend_block_extent(new_block, line);
+            Ok(code.last_line())
         } else if let Some((comment, is_alone)) = Part::comment(self.lines, line) {
             self.scan_comment(line, &comment, is_alone)
         } else {
@@ -66,13 +70,13 @@ impl PageReader<'_> {
         comment: &Part,
         is_alone: bool,
     ) -> Result<usize, Vec<Problem>> {
-        if !comment.is_closed && (self.has_header() || comment.is_meant()) {
+        if !comment.is_closed && (self.has_header() || comment.is_meant_as_directive()) {
             return Err(self.problem_at(line, "the comment is not closed"));
         }
 
         let new_block = self.blocks.len();
-        let mut last_line = comment.span.1;
-        if is_alone && let Some(text) = comments::own_text(comment) {
+        let mut last_line = comment.last_line();
+        if is_alone && let Some(text) = comments::directive_text(comment) {
             if !self.has_header() && !works_without_header(&text) {
                 self.activate_header(&self.source.at(line))?;
                 return Ok(last_line);
@@ -80,14 +84,14 @@ impl PageReader<'_> {
             if let Err(problems) = self.read_directive(text.trim_start(), comment, &mut last_line) {
                 self.problems.extend(problems);
             }
-        } else if comment.is_meant()
+        } else if comment.is_meant_as_directive()
             || (!is_alone && self.lines[last_line].contains("> <!-- quorate:"))
         {
             let message =
                 "a header or a mark starts with `<!-- quorate: `, and has its lines to itself";
             self.problems.push(Problem::new(self.source.at(line), message));
         }
-        self.widen_extent(new_block, line);
+        self.extend_block_extent(new_block, line);
         Ok(last_line)
     }
 
@@ -121,9 +125,9 @@ impl PageReader<'_> {
             let command = markup::first_command(&[margin(&lines[line]).1.to_owned()]);
             self.skipped.push(Skipped { at, command, why: NO_SHELL_BLOCK });
         } else if let Some(code) = comments::indented_code(lines, line)
-            && !lines[line..=code.span.1].iter().any(has_prompt)
+            && !lines[line..=code.last_line()].iter().any(has_prompt)
         {
-            self.indented_code_end = code.span.1 + 1;
+            self.indented_code_end = code.last_line() + 1;
             // MDX indents the text of its components, and an unknown tab may hold fences.
             let is_prose =
                 at.file.ends_with(".mdx") || code.frame.body.iter().any(|text| is_fence(text));
@@ -151,7 +155,7 @@ impl PageReader<'_> {
     }
 
     /// Reads fenced code that has no directive. Its language decides what happens to it.
-    fn read_bare_code(&mut self, code: &Part, at: &At) -> Result<(), Vec<Problem>> {
+    fn read_code_without_directive(&mut self, code: &Part, at: &At) -> Result<(), Vec<Problem>> {
         let words = Words::parse("", "", at)?;
         if self.has_header() {
             self.check_closed(code)?;
@@ -169,7 +173,7 @@ impl PageReader<'_> {
                 None => self.skipped.push(code.skipped(self.source, "no title names its path")),
             }
         } else if code.is_shell() {
-            self.read_bare_shell(words, code)?;
+            self.read_shell_without_directive(words, code)?;
         } else if self.has_header() && code.needs_directive() {
             let message = format!("the block has commands, but is no shell block; {ADD_DIRECTIVE}");
             return Err(words.problem(message));
@@ -182,12 +186,16 @@ impl PageReader<'_> {
     /// Whether `block` has commands without expected output, and is the last fence above `output`.
     fn awaits_output(&self, block: &Block, output: &Part) -> bool {
         let Some(console) = block.console() else { return false };
-        let between = self.lines.get(block.span.1 + 1..output.span.0);
+        let between = self.lines.get(block.last_line() + 1..output.first_line());
         console.steps.iter().all(|step| !step.is_checked)
             && between.is_some_and(|lines| Part::fences(lines).next().is_none())
     }
 
-    fn read_bare_shell(&mut self, words: Words, code: &Part) -> Result<(), Vec<Problem>> {
+    fn read_shell_without_directive(
+        &mut self,
+        words: Words,
+        code: &Part,
+    ) -> Result<(), Vec<Problem>> {
         if !self.has_header() {
             self.shell_before_header.get_or_insert(words.at);
             self.skipped.push(code.skipped(self.source, "the page has no header"));
@@ -197,7 +205,9 @@ impl PageReader<'_> {
         let body = &code.frame.body;
         let is_include =
             |line: &String| line.trim().starts_with("--8<--") || includes::target(line).is_some();
-        if body.is_empty() || body.iter().find(|line| !is_remark(line)).is_some_and(is_include) {
+        if body.is_empty()
+            || body.iter().find(|line| !is_blank_or_comment(line)).is_some_and(is_include)
+        {
             let words = words.with("norun", None).with("reason", Some("an include"));
             return self.add_block(words, code);
         }
@@ -216,25 +226,26 @@ impl PageReader<'_> {
         let lines = self.lines;
         let include = match code.frame.body.first() {
             Some(first_line) if code.is_bare() => first_line,
-            _ => &lines[code.span.0],
+            _ => &lines[code.first_line()],
         };
-        if !self.note_included_commands(code.span.0, include) && !code.is_data() {
+        if !self.note_included_commands(code.first_line(), include) && !code.is_data() {
             self.skipped.push(code.skipped(self.source, NO_SHELL_BLOCK));
         }
     }
 
-    /// Extends the block at `index`, if one was added, up to its directive in the line `start`, and
-    /// down over the lines that belong to it.
-    fn widen_extent(&mut self, index: usize, start: usize) {
+    /// Completes the [`Block::extent`] of the block at `index`, if one was added: upwards to its
+    /// directive in the line `start`, and downwards over the text that belongs to the block.
+    fn extend_block_extent(&mut self, index: usize, start: usize) {
         let lines = self.lines;
         let Some((earlier, [block, ..])) = self.blocks.split_at_mut_checked(index) else { return };
 
+        // A generated label for readers of the plain Markdown may stand above the directive.
         let is_line_above_free = earlier.last().is_none_or(|before| before.extent.1 + 1 != start);
         let has_label = is_line_above_free
-            && lines[..start].last().is_some_and(|above| above.ends_with(ONLY_PLAIN));
+            && lines[..start].last().is_some_and(|above| above.ends_with(PLAIN_ONLY_SUFFIX));
         block.extent.0 = start - usize::from(has_label);
 
-        let below = block.span.1 + 1..lines.len();
+        let below = block.last_line() + 1..lines.len();
         let text_of = |line: &usize| lines[*line].trim_start_matches([' ', '\t', '>']);
         block.extent.1 += match &block.action {
             // Plain Markdown shows the generated table below the directive.

@@ -3,7 +3,7 @@
 use regex::Regex;
 
 use crate::document::console::Client;
-use crate::document::markup::{Part, is_remark};
+use crate::document::markup::{Part, is_blank_or_comment};
 use crate::document::step::is_left_open;
 use crate::document::{Action, Block, Console, Role, Step};
 
@@ -84,7 +84,8 @@ pub(super) fn typed_into(command: &str, code: &Part) -> Vec<Step> {
 
 /// The lines of a block, without the comments and the empty lines at its end.
 pub(crate) fn statements(code: &Part) -> &[String] {
-    let is_code = |line: &String| !is_remark(line) && !line.trim_start().starts_with("--");
+    let is_code =
+        |line: &String| !is_blank_or_comment(line) && !line.trim_start().starts_with("--");
     let body = &code.frame.body;
     &body[..body.iter().rposition(is_code).map_or(0, |last| last + 1)]
 }

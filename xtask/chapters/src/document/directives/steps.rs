@@ -2,7 +2,7 @@
 
 use regex::Regex;
 
-use crate::document::markup::{NamedPrompt, Part, after_dollar, is_remark};
+use crate::document::markup::{NamedPrompt, Part, after_dollar, is_blank_or_comment};
 use crate::document::syntax::Command;
 use crate::document::{Role, Step};
 
@@ -34,14 +34,14 @@ impl<'p> Prompt<'p> {
             return Prompt::Own(own);
         }
         let (named, first) =
-            (Prompt::Named(is_node), code.frame.body.iter().find(|it| !is_remark(it)));
+            (Prompt::Named(is_node), code.frame.body.iter().find(|it| !is_blank_or_comment(it)));
         if first.is_some_and(|line| named.command(line).is_some()) { named } else { Prompt::None }
     }
 
     /// The command that starts in this line.
     fn command<'l>(&self, line: &'l str) -> Option<&'l str> {
         match self {
-            Prompt::None => Some(line).filter(|line| !is_remark(line)),
+            Prompt::None => Some(line).filter(|line| !is_blank_or_comment(line)),
             Prompt::Dollar | Prompt::Client(_) => {
                 after_dollar(line).filter(|rest| !rest.trim().is_empty())
             }

@@ -8,7 +8,7 @@ use regex::Regex;
 use super::*;
 use crate::document::{Layout, Match, Mode, Pattern, Source, Step};
 use crate::judge::compare;
-use crate::record::{Seen, StepRecord};
+use crate::record::{BlockResult, StepRecord};
 
 /// Reads `body` from line 2. `@WORDS@` is a directive, and `|` a line break.
 fn page(header: &str, body: &str) -> Result<Chapter, Vec<Problem>> {
@@ -196,7 +196,7 @@ fn any_command_of_a_transcript_may_be_the_failing_one() {
     ] {
         let chapter = page("", &format!("@run exit={exit}@|```sh|{body}|```")).unwrap();
         let steps = codes.map(|exit| StepRecord { exit, ..StepRecord::default() }).to_vec();
-        let seen = Seen { steps, ..Default::default() };
+        let seen = BlockResult { steps, ..Default::default() };
         assert_eq!(!compare::has_failed(&chapter.blocks[0], &seen), passes, "{body} {codes:?}");
     }
 }

@@ -20,7 +20,7 @@ impl BlockParser<'_> {
         let eventually = self.take_eventually(timeout);
         // `exact` is the default, but only an explicit one also compares an empty output.
         let is_exact = matches!(self.words.get("match"), Some(Some(value)) if value == "exact");
-        let how = self.take_match();
+        let match_mode = self.take_match();
         let streams = [("join", Stderr::Join), ("split", Stderr::Split), ("drop", Stderr::Drop)];
         let stderr = self.take_choice("stderr", &streams, Stderr::Join);
         if eventually.is_some() && exits.last() == Some(&None) {
@@ -47,7 +47,7 @@ impl BlockParser<'_> {
             eventually,
             follows_event: false,
             timeout,
-            how,
+            match_mode,
             stderr,
             captures,
             answers,

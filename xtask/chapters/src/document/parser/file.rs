@@ -3,7 +3,7 @@
 use regex::Regex;
 
 use super::BlockParser;
-use crate::document::block::Saving;
+use crate::document::block::WriteMode;
 use crate::document::{Place, Shown, source};
 
 impl BlockParser<'_> {
@@ -60,20 +60,20 @@ impl BlockParser<'_> {
     }
 
     /// Reads the words `append` and `replace`.
-    fn take_saving(&mut self) -> Saving {
+    fn take_saving(&mut self) -> WriteMode {
         match (self.take_flag("append"), self.words.remove("replace")) {
-            (false, None) => Saving::Whole,
-            (true, None) => Saving::Append,
-            (false, Some(None)) => Saving::ReplaceSettings,
+            (false, None) => WriteMode::Whole,
+            (true, None) => WriteMode::Append,
+            (false, Some(None)) => WriteMode::ReplaceSettings,
             (false, Some(Some(regex))) => {
                 if let Err(error) = Regex::new(&regex) {
                     self.report(&format!("`replace`: {error}"));
                 }
-                Saving::ReplaceMatch(regex)
+                WriteMode::ReplaceMatch(regex)
             }
             (true, Some(_)) => {
                 self.report("a block cannot have both `append` and `replace`");
-                Saving::Whole
+                WriteMode::Whole
             }
         }
     }

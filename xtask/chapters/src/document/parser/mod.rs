@@ -1,5 +1,8 @@
 //! Turns the words of one directive into a [`Block`], and collects every mistake in them.
 //!
+//! A directive such as `<!-- quorate: run node=db hide -->` has *words*: here `node=db` and `hide`.
+//! [`super::directives`] passes them to this parser, together with the code below the directive.
+//!
 //! Each `take_*` method removes the words that it understands. A word that is left at the end has
 //! no meaning for this kind of block, and is reported. After a mistake, a method returns a default,
 //! so that the author learns of all mistakes at once.
@@ -214,6 +217,7 @@ impl BlockParser<'_> {
                 | Action::Made { .. }
                 | Action::Recording(_)
         );
+        // Only the toolkit, `cargo xtask`, starts nodes with an agent. `machines` have none.
         let needs_toolkit = asks_agent || *place == Place::Host;
         if needs_toolkit && self.header.machines.is_some() {
             self.report(

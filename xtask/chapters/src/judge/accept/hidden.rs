@@ -18,7 +18,7 @@ use crate::document::syntax::Command;
 use crate::document::{Action, Block, Chapter, Console, Edit, Layout, Match, Mode, Step};
 use crate::judge::compare::{has_failed, is_up_to_date};
 use crate::judge::masked_failures;
-use crate::record::Seen;
+use crate::record::BlockResult;
 
 /// Nobody would review a longer output of a node.
 const LINES_MAX: usize = 20;
@@ -67,8 +67,8 @@ pub(crate) fn is_collected(block: &Block) -> bool {
 pub(super) fn edit(
     chapter: &Chapter,
     block: &Block,
-    seen: &Seen,
-    again: Option<&Seen>,
+    seen: &BlockResult,
+    again: Option<&BlockResult>,
 ) -> Result<Option<Edit>, String> {
     let Some(console) = block.console().filter(|_| !has_failed(block, seen)) else {
         return Ok(None);
@@ -88,7 +88,7 @@ pub(super) fn edit(
     if let Some(masked_failure) =
         masked_failures.iter().find(|masked_failure| masked_failure.line <= block.span.1)
     {
-        return Err(format!("{}; {}", masked_failure.text, masked_failure.next));
+        return Err(format!("{}; {}", masked_failure.text, masked_failure.advice));
     }
     if !step.is_checked && console.steps.iter().any(runs_apt) {
         return Err("the output of apt changes with Debian's archive".to_owned());
@@ -111,7 +111,7 @@ pub(super) fn edit(
         Some((comment, _)) => Expectation::read(comment)?,
         None => Expectation { words: String::new(), lines: Vec::new(), layout: Layout::Hidden },
     };
-    let mut how = console.how;
+    let mut how = console.match_mode;
     if let Some(lines) = corrected(console, step, [one, other], &volatile) {
         new.lines = lines;
     } else {
@@ -123,7 +123,7 @@ pub(super) fn edit(
         }
     }
 
-    let console = Console { how, ..console.clone() };
+    let console = Console { match_mode: how, ..console.clone() };
     let mut step = Step { expected: new.lines.clone(), ..step.clone() };
     steps::trim(&mut step, false);
     let has_text = step
@@ -198,7 +198,7 @@ fn corrected(
     [one, other]: [&Vec<String>; 2],
     volatile: &Volatile<'_>,
 ) -> Option<Vec<String>> {
-    let keeps_order = match console.how {
+    let keeps_order = match console.match_mode {
         Match::Json => true,
         Match::Subset => step.expects_text(),
         Match::Unordered => false,

@@ -29,7 +29,7 @@ use crate::document::pattern::json;
 use crate::document::{
     Action, Block, Chapter, Console, Edit, Layout, Match, Mode, Op, Pattern, Place, Step, values,
 };
-use crate::record::{ChapterRecord, Line, Observed, Outputs, Seen, StepRecord};
+use crate::record::{BlockResult, ChapterRecord, ChapterResult, Line, Outputs, StepRecord};
 
 const LINES_DIFFER: &str = "the lines differ between two runs; write `...` for those that come and \
                             go, or add `match=subset`";
@@ -61,9 +61,9 @@ pub(crate) fn edits(chapter: &Chapter, seen: &Outputs, again: &Outputs) -> Vec<E
 }
 
 /// The positions of the blocks that [`edits`] changes.
-pub(crate) fn edited_blocks(chapter: &Chapter, observed: &Observed) -> Vec<usize> {
+pub(crate) fn edited_blocks(chapter: &Chapter, observed: &ChapterResult) -> Vec<usize> {
     let mut edited = Vec::new();
-    for (index, seen) in &observed.seen {
+    for (index, seen) in &observed.blocks {
         let edits = of_block(chapter, &chapter.blocks[*index], seen, observed.again.get(index));
         if edits.is_ok_and(|edits| !edits.is_empty()) {
             edited.push(*index);
@@ -73,10 +73,10 @@ pub(crate) fn edited_blocks(chapter: &Chapter, observed: &Observed) -> Vec<usize
 }
 
 /// Makes each block after a failure keep its text.
-pub(crate) fn hold_consequences(chapter: &Chapter, observed: &mut Observed) {
+pub(crate) fn hold_consequences(chapter: &Chapter, observed: &mut ChapterResult) {
     let edited = edited_blocks(chapter, observed);
-    for (index, advice) in failures::followers(chapter, observed) {
-        if let Some(seen) = observed.seen.get_mut(&index).filter(|_| edited.contains(&index)) {
+    for (index, advice) in failures::advice_after_failures(chapter, observed) {
+        if let Some(seen) = observed.blocks.get_mut(&index).filter(|_| edited.contains(&index)) {
             seen.unconfirmed = Some(advice);
         }
     }
@@ -84,8 +84,8 @@ pub(crate) fn hold_consequences(chapter: &Chapter, observed: &mut Observed) {
 
 /// Makes a `new` block keep its text if its output names one of several other nodes. A single run
 /// cannot tell whether that node was elected.
-pub(crate) fn hold_elected(chapter: &Chapter, new: &BTreeSet<usize>, observed: &mut Observed) {
-    for (index, seen) in observed.seen.iter_mut().filter(|(index, _)| new.contains(index)) {
+pub(crate) fn hold_elected(chapter: &Chapter, new: &BTreeSet<usize>, observed: &mut ChapterResult) {
+    for (index, seen) in observed.blocks.iter_mut().filter(|(index, _)| new.contains(index)) {
         let block = &chapter.blocks[*index];
         let is_printed = |node: &&String| {
             let mut lines = seen.steps.iter().flat_map(|step| &step.lines);
@@ -111,7 +111,12 @@ pub(crate) fn hold_elected(chapter: &Chapter, new: &BTreeSet<usize>, observed: &
 
 /// Says why the output of a block must not be written into the chapter. `again` is its output in a
 /// second run.
-fn obstacle(chapter: &Chapter, block: &Block, seen: &Seen, again: Option<&Seen>) -> Option<String> {
+fn obstacle(
+    chapter: &Chapter,
+    block: &Block,
+    seen: &BlockResult,
+    again: Option<&BlockResult>,
+) -> Option<String> {
     of_block(chapter, block, seen, again).err()
 }
 
@@ -119,8 +124,8 @@ fn obstacle(chapter: &Chapter, block: &Block, seen: &Seen, again: Option<&Seen>)
 fn of_block(
     chapter: &Chapter,
     block: &Block,
-    seen: &Seen,
-    again: Option<&Seen>,
+    seen: &BlockResult,
+    again: Option<&BlockResult>,
 ) -> Result<Vec<Edit>, String> {
     let Some(console) = block.console() else { return Ok(Vec::new()) };
     if let Some(why) = [seen].into_iter().chain(again).find_map(|run| unasked_error(block, run)) {
@@ -149,13 +154,13 @@ fn of_block(
 fn check_wait(
     block: &Block,
     console: &Console,
-    seen: &Seen,
-    again: Option<&Seen>,
+    seen: &BlockResult,
+    again: Option<&BlockResult>,
 ) -> Result<(), String> {
     let Some(time) = console.waiting_time().map(humantime::format_duration) else { return Ok(()) };
     let has_goal = console.steps.iter().any(Step::expects_text);
     let runs = Vec::from_iter([seen].into_iter().chain(again));
-    let reached = runs.iter().filter(|run| has_goal && compare::has_shown_output(block, run));
+    let reached = runs.iter().filter(|run| has_goal && compare::matches_shown_output(block, run));
 
     match reached.count() {
         0 if runs.iter().all(|run| run.has_waited_out) => {
@@ -176,15 +181,15 @@ fn shown_output(
     chapter: &Chapter,
     block: &Block,
     console: &Console,
-    seen: &Seen,
-    again: Option<&Seen>,
+    seen: &BlockResult,
+    again: Option<&BlockResult>,
 ) -> Result<Vec<Edit>, String> {
     let volatile = Volatile::of(chapter, seen);
     let old = Vec::from_iter(console.steps.iter().map(|step| patterns::rows(chapter, block, step)));
     let mut rows = old.clone();
     for (number, (step, got)) in console.steps.iter().zip(&seen.steps).enumerate() {
         // If the exit code was unexpected, do not write the output into the chapter.
-        if compare::missed_exit(console, &seen.steps, number).is_some() {
+        if compare::expected_exit_if_wrong(console, &seen.steps, number).is_some() {
             break;
         }
         let second = again.and_then(|again| again.steps.get(number));
@@ -194,7 +199,7 @@ fn shown_output(
         }
 
         check_no_dialogue(step, got)?;
-        if console.how == Match::Exact && order::can_change(&got.lines, &second.lines) {
+        if console.match_mode == Match::Exact && order::can_change(&got.lines, &second.lines) {
             return Err(ORDER_CHANGES.to_owned());
         }
         let expected = merged(console, step, &got.lines, &second.lines, &volatile);
@@ -236,7 +241,7 @@ fn new_rows(
     expected: &[String],
     real: &[String],
 ) -> Result<Vec<Row>, String> {
-    let examples = patterns::examples(expected, real, console.how, &block.rules);
+    let examples = patterns::examples(expected, real, console.match_mode, &block.rules);
     // An author who shows readers wildcards keeps them, unless the page follows a record.
     let shows_wildcards =
         !chapter.is_recorded && old.iter().any(|row| wildcards::has_wildcard(&row.shown));
@@ -298,9 +303,9 @@ fn blind_advice(first: &[String], second: &[String]) -> String {
 /// Says why a further run does not confirm the new text of a block. `old` is the block with its
 /// output in the first run.
 pub(crate) fn contradiction(
-    old: (&Block, &Seen),
+    old: (&Block, &BlockResult),
     new: &Block,
-    further: Option<&Seen>,
+    further: Option<&BlockResult>,
 ) -> Option<String> {
     let Some(further) = further else {
         return Some(NOT_REACHED.to_owned());
@@ -311,11 +316,14 @@ pub(crate) fn contradiction(
 
     let console = new.console()?;
     for (number, (step, got)) in console.steps.iter().zip(&further.steps).enumerate() {
-        let has_right_exit = compare::missed_exit(console, &further.steps, number).is_none();
+        let has_right_exit =
+            compare::expected_exit_if_wrong(console, &further.steps, number).is_none();
         if has_right_exit && !ignores_output(new, step) && !is_up_to_date(console, step, &got.lines)
         {
-            let pattern = console.pattern(&step.expected).filter(|_| console.how != Match::Json);
-            let missing = pattern.and_then(|lines| lines.first_missing(&got.lines, console.how));
+            let pattern =
+                console.pattern(&step.expected).filter(|_| console.match_mode != Match::Json);
+            let missing =
+                pattern.and_then(|lines| lines.first_missing(&got.lines, console.match_mode));
             let what = match missing {
                 Some(at) => format!("did not print `{}` in its place", step.expected[at].trim()),
                 None => "printed other lines".to_owned(),
@@ -326,15 +334,18 @@ pub(crate) fn contradiction(
             ));
         }
     }
-    let known = masked_failures::of_run(old.0, old.1).len();
-    let masked_failure = masked_failures::of_run(new, further).into_iter().nth(known)?;
+    let known = masked_failures::seen_in_run(old.0, old.1).len();
+    let masked_failure = masked_failures::seen_in_run(new, further).into_iter().nth(known)?;
     Some(format!("in a further run, {}", masked_failure.text))
 }
 
 /// The blocks that pass as they are, and whose new output is not written, each with the reason.
-pub(crate) fn left_out<'c>(chapter: &'c Chapter, observed: &Observed) -> Vec<(&'c Block, String)> {
+pub(crate) fn left_out<'c>(
+    chapter: &'c Chapter,
+    observed: &ChapterResult,
+) -> Vec<(&'c Block, String)> {
     let mut found = Vec::new();
-    for (index, seen) in &observed.seen {
+    for (index, seen) in &observed.blocks {
         let block = &chapter.blocks[*index];
         let again = observed.again.get(index);
         let is_wanted = seen.unconfirmed.is_some() || hidden::is_collected(block);
@@ -371,7 +382,7 @@ fn is_kept(block: &Block, step: &Step, runs: [&StepRecord; 2]) -> bool {
 }
 
 /// Once the text showed such an error, no check would report it again.
-fn unasked_error(block: &Block, seen: &Seen) -> Option<String> {
+fn unasked_error(block: &Block, seen: &BlockResult) -> Option<String> {
     if let Some((_, error)) = client_errors::unexpected(block, seen).first() {
         return Some(format!("`{error}` is not recorded; {}", client_errors::ADVICE));
     }
@@ -431,7 +442,7 @@ fn merged(
     // Only outputs of the same length can be compared line by line.
     let mut second = if second.len() == actual.len() { second } else { actual };
     let partners: Vec<String>;
-    if console.how == Match::Unordered {
+    if console.match_mode == Match::Unordered {
         let pairs = actual.iter().zip(order::partners(actual, second));
         partners = pairs.map(|(line, partner)| partner.unwrap_or(line).clone()).collect();
         second = &partners;
@@ -441,7 +452,7 @@ fn merged(
         if varying::is_blind(&line) { varying::form(one, other).unwrap_or(line) } else { line }
     };
     let all = |one: &[String], other: &[String]| one.iter().zip(other).map(both).collect();
-    let pattern = match (console.how, console.pattern(&step.expected)) {
+    let pattern = match (console.match_mode, console.pattern(&step.expected)) {
         (Match::Json, _) => {
             let one = json(actual).unwrap_or_else(|| actual.to_vec());
             let other = json(second).filter(|other| other.len() == one.len());
@@ -454,15 +465,15 @@ fn merged(
     let was_empty = step.expected.is_empty();
     let mut lines = Vec::new();
     // Positions say little if the order is free, or if other lines may stand between.
-    let is_loose = console.how != Match::Exact && console.labels.is_empty() && !was_empty;
+    let is_loose = console.match_mode != Match::Exact && console.labels.is_empty() && !was_empty;
     let ops = match is_loose {
-        true => loose_changes(&pattern, &step.expected, actual, console.how),
+        true => loose_changes(&pattern, &step.expected, actual, console.match_mode),
         false => pattern.align(actual),
     };
     for op in ops {
         match op {
             Op::Keep(at, line)
-                if console.how != Match::Subset && !pattern.fits(at, &second[line]) =>
+                if console.match_mode != Match::Subset && !pattern.fits(at, &second[line]) =>
             {
                 lines.push(written(line));
             }
@@ -476,7 +487,7 @@ fn merged(
                 lines.push(" ".repeat(depth) + step.expected[at].trim_start());
             }
             Op::Keep(at, _) | Op::Gap(at, ..) => lines.push(step.expected[at].clone()),
-            Op::Insert(_) if console.how == Match::Subset && !was_empty => {}
+            Op::Insert(_) if console.match_mode == Match::Subset && !was_empty => {}
             Op::Replace(at, line) => {
                 let fits_both = |it: &str| {
                     [actual, second].iter().all(|run| wildcards::matches(it, &run[line]))
@@ -519,9 +530,9 @@ fn has_same_words(expected: &str, actual: &str) -> bool {
 }
 
 /// Removes the blocks that do not match the written chapter from `observed`, and says why.
-pub(crate) fn drop_unacceptable(chapter: &Chapter, observed: &mut Observed) -> Vec<Drift> {
+pub(crate) fn drop_unacceptable(chapter: &Chapter, observed: &mut ChapterResult) -> Vec<Drift> {
     let mut refusals = Vec::new();
-    observed.seen.retain(|index, seen| {
+    observed.blocks.retain(|index, seen| {
         let found = refusal(chapter, &chapter.blocks[*index], seen, observed.again.get(index));
         refusals.extend(found.clone());
         found.is_none()
@@ -529,7 +540,12 @@ pub(crate) fn drop_unacceptable(chapter: &Chapter, observed: &mut Observed) -> V
     refusals
 }
 
-fn refusal(chapter: &Chapter, block: &Block, seen: &Seen, again: Option<&Seen>) -> Option<Drift> {
+fn refusal(
+    chapter: &Chapter,
+    block: &Block,
+    seen: &BlockResult,
+    again: Option<&BlockResult>,
+) -> Option<Drift> {
     let in_further_run = || {
         let drift = compare::find_drift(chapter, block, again?)?;
         let next = match block.console().and_then(Console::waiting_time) {
@@ -543,14 +559,14 @@ fn refusal(chapter: &Chapter, block: &Block, seen: &Seen, again: Option<&Seen>) 
                      `eventually=10s`"
                 .to_owned(),
         };
-        Some(Drift { next, ..drift })
+        Some(Drift { advice: next, ..drift })
     };
     if again.is_some_and(|again| has_failed(block, again)) && !has_failed(block, seen) {
         return in_further_run();
     }
     let drift = compare::find_drift(chapter, block, seen).or_else(in_further_run)?;
     let obstacle = obstacle(chapter, block, seen, again).filter(|_| !has_failed(block, seen));
-    Some(Drift { next: obstacle.unwrap_or(drift.next), ..drift })
+    Some(Drift { advice: obstacle.unwrap_or(drift.advice), ..drift })
 }
 
 #[cfg(test)]
@@ -584,7 +600,7 @@ mod tests {
         let lines = text.lines().map(str::to_owned).collect();
         let steps = vec![StepRecord { lines, ..StepRecord::default() }];
         let real = vec![text.lines().map(line).collect()];
-        BTreeMap::from([(0, Seen { steps, real, ..Seen::default() })])
+        BTreeMap::from([(0, BlockResult { steps, real, ..BlockResult::default() })])
     }
 
     fn block(words: &str, expected: &str) -> Chapter {
@@ -660,7 +676,11 @@ mod tests {
         let mut failed = run("down").remove(&0).unwrap();
         failed.steps[0].exit = 1;
         let drift = refusal(&chapter, &chapter.blocks[0], &run("up")[&0], Some(&failed)).unwrap();
-        assert!(drift.next.contains("waits 30s") && !drift.next.contains("10s"), "{}", drift.next);
+        assert!(
+            drift.advice.contains("waits 30s") && !drift.advice.contains("10s"),
+            "{}",
+            drift.advice
+        );
     }
 
     #[test]

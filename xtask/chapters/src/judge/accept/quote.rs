@@ -60,19 +60,19 @@ mod tests {
     use crate::document::tests::{chapter, page};
     use crate::document::{Action, Chapter, edit};
     use crate::judge::compare;
-    use crate::record::{Seen, StepRecord};
+    use crate::record::{BlockResult, StepRecord};
 
     /// Pretends that the chapter's first command printed `lines`, and rewrites the chapter as
     /// `accept` does. Returns two values: the new chapter and the simulated output. In the new
     /// chapter, `lines` is the expected output of the first command.
-    fn blessed(before: &Chapter, lines: &[&str]) -> (Chapter, Seen) {
+    fn blessed(before: &Chapter, lines: &[&str]) -> (Chapter, BlockResult) {
         let command = match &before.blocks[0].action {
             Action::Console(console) => console.steps[0].command.clone(),
             other => panic!("no console: {other:?}"),
         };
         let lines = lines.iter().map(|&line| line.to_owned()).collect();
         let step = StepRecord { command, lines, ..StepRecord::default() };
-        let seen = Seen { steps: vec![step], ..Seen::default() };
+        let seen = BlockResult { steps: vec![step], ..BlockResult::default() };
         let edits = crate::judge::accept::edits(
             before,
             &BTreeMap::from([(0, seen.clone())]),

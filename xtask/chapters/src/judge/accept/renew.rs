@@ -2,8 +2,8 @@
 
 use crate::document::{Action, Block, Chapter, Step};
 use crate::record::{
-    self, BlockRecord, ChapterRecord, Files, Outputs, Seen, StepRecord, real, recording, timeline,
-    topology,
+    self, BlockRecord, BlockResult, ChapterRecord, Files, Outputs, StepRecord, real, recording,
+    timeline, topology,
 };
 
 /// Merges the output of a run into the chapter's old recorded output. A block keeps its old
@@ -49,7 +49,7 @@ pub(crate) fn record(
 }
 
 /// What the record keeps of a block's output.
-pub(super) fn steps(block: &Block, seen: &Seen) -> Vec<StepRecord> {
+pub(super) fn steps(block: &Block, seen: &BlockResult) -> Vec<StepRecord> {
     match &block.action {
         Action::Console(console) => {
             let steps = console.steps.iter().zip(&seen.steps).zip(&seen.real);
@@ -77,7 +77,7 @@ pub(crate) fn drop_outdated(chapter: &Chapter, seen: &Outputs, old: &mut Chapter
         own.is_none_or(|index| seen.contains_key(&index))
     };
     if !seen.is_empty() && old.blocks.iter().all(is_from_this_run) {
-        old.nodes = Some(record::nodes(&chapter.header));
+        old.nodes = Some(record::describe_nodes(&chapter.header));
     }
     let is_numbered = |name: &String| chapter.rules.is_numbered(name);
     let brings_ids = ran().any(|(block, seen)| {
@@ -116,13 +116,13 @@ fn fences(chapter: &Chapter, seen: &Outputs, old: &[String]) -> Vec<String> {
 fn runs(block: &Block) -> bool {
     match &block.action {
         Action::File(shown) => shown.to.is_some(),
-        action => !action.is_idle(),
+        action => !action.never_runs(),
     }
 }
 
 /// Whether the recorded output of a code block is still valid. It is invalid if someone has edited
 /// the block or the recording. A picture or a table must also match the one that was just made.
-fn still_good(block: &Block, record: &BlockRecord, seen: Option<&Seen>) -> bool {
+fn still_good(block: &Block, record: &BlockRecord, seen: Option<&BlockResult>) -> bool {
     if record.fence != block.digest || record.output != BlockRecord::output_digest(&record.steps) {
         return false;
     }

@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use regex::{Captures, Regex};
 
 use crate::document::{Action, Chapter};
-use crate::record::{InstalledPackage, Seen};
+use crate::record::{BlockResult, InstalledPackage};
 
 fn regex(text: &str) -> Regex {
     Regex::new(text).expect("a constant")
@@ -52,7 +52,7 @@ pub(crate) struct Volatile<'s> {
 
 impl<'s> Volatile<'s> {
     /// For the output that readers see.
-    pub(crate) fn of(chapter: &Chapter, seen: &'s Seen) -> Volatile<'s> {
+    pub(crate) fn of(chapter: &Chapter, seen: &'s BlockResult) -> Volatile<'s> {
         let mut stated = Vec::new();
         for block in &chapter.blocks {
             match &block.action {

@@ -9,7 +9,7 @@ use regex::Regex;
 
 use crate::document::directives::comments::after_front_matter;
 use crate::document::markup::Part;
-use crate::document::notation::ONLY_PLAIN;
+use crate::document::notation::PLAIN_ONLY_SUFFIX;
 use crate::document::{Chapter, source};
 
 /// The indentation of the text in a tab or an admonition of MkDocs.
@@ -66,7 +66,7 @@ pub(crate) fn with_places(chapter: &Chapter) -> String {
             let block = starts.range(at..=comment.span.1).next();
             last = block.map_or(comment.span.1, |(start, _)| start - 1);
             kept.push(comment.frame.prefix);
-        } else if !lines[at].ends_with(ONLY_PLAIN) {
+        } else if !lines[at].ends_with(PLAIN_ONLY_SUFFIX) {
             kept.push(lines[at].clone());
         }
         at = last + 1;

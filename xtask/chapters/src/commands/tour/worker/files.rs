@@ -14,7 +14,7 @@ use super::{DIFFERENCE_LINES_MAX, Turn, Worker};
 use crate::commands::tour::edits::{FileBlock, Versions};
 use crate::commands::tour::mistakes;
 use crate::commands::tour::protocol::{Mark, OpenedFile, Verdict};
-use crate::document::block::Saving;
+use crate::document::block::WriteMode;
 use crate::document::{Action, Block, Place};
 use crate::render::tour::of_file;
 use crate::run::RunState;
@@ -37,7 +37,7 @@ impl Worker<'_> {
     pub(super) fn files_of(&self, block: &Block) -> Vec<NodeFile> {
         if let Action::File(file) = &block.action
             && let Some(path) = &file.to
-            && file.saving == Saving::Whole
+            && file.saving == WriteMode::Whole
             && of_file(self.project, block).is_some()
         {
             let nodes = self.nodes_of(block).into_iter();
@@ -169,9 +169,9 @@ impl Worker<'_> {
         }
         let mut block = self.chapter.blocks[turn.index].clone();
         block.place = Place::Nodes(vec![node.clone()]);
-        if let Some(trouble) = self.execute(turn, &block, Some(text), left).trouble {
+        if let Some(abort_reason) = self.execute(turn, &block, Some(text), left).abort_reason {
             let obstacle = self.settled_states().obstacle(&self.nodes_of(&block));
-            bail!("The file may not be saved on {node}: {}", obstacle.unwrap_or(trouble));
+            bail!("The file may not be saved on {node}: {}", obstacle.unwrap_or(abort_reason));
         }
         Ok(())
     }

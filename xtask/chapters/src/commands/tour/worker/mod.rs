@@ -30,11 +30,11 @@ use super::transcript::{Transcript, words};
 use crate::document::{Action, Block, Chapter, Mode, Place, Step, digest};
 use crate::judge::{Drift, Policy, Stop, compare};
 use crate::project::{Project, documents, inputs};
-use crate::record::Seen;
+use crate::record::BlockResult;
 use crate::render::tour::editable_commands;
 use crate::run::cluster::Cluster as _;
 use crate::run::single::{self, Audience};
-use crate::run::{Real, Run, RunState};
+use crate::run::{Real, RunOptions, RunState};
 
 /// While no block runs, the output of background commands is passed on in this interval.
 const BACKGROUND_INTERVAL: Duration = Duration::from_millis(250);
@@ -280,7 +280,8 @@ impl Worker<'_> {
             verdict.sentence = "Your edit has arrived, so this differs from the book".to_owned();
         }
 
-        let states = if seen.trouble.is_some() { self.settled_states() } else { self.states() };
+        let states =
+            if seen.abort_reason.is_some() { self.settled_states() } else { self.states() };
         let block = left.resolve(&block, &self.cluster.nodes())?;
         if let Some(obstacle) = states.obstacle(&self.needed_nodes(&block)) {
             bail!("Interrupted: {obstacle}");
@@ -297,12 +298,18 @@ impl Worker<'_> {
     }
 
     /// Runs `block` in place of the book's. `file` replaces the text that it saves.
-    fn execute(&self, turn: &Turn, block: &Block, file: Option<&str>, left: &mut RunState) -> Seen {
+    fn execute(
+        &self,
+        turn: &Turn,
+        block: &Block,
+        file: Option<&str>,
+        left: &mut RunState,
+    ) -> BlockResult {
         let mut block = block.clone();
         if let Some(text) = file {
             block.frame.body = text.lines().map(str::to_owned).collect();
         }
-        let run = Run {
+        let run = RunOptions {
             read: &|path| match file {
                 Some(text) => Ok(text.as_bytes().to_vec()),
                 None => inputs::read_shown(self.project, path),
@@ -424,9 +431,9 @@ fn failure(why: anyhow::Error) -> Verdict {
 }
 
 /// Words the result of a block for the page.
-fn for_reader(block: &Block, seen: &Seen, drift: Option<&Drift>) -> Verdict {
-    if let Some(trouble) = &seen.trouble {
-        return Verdict::new(Mark::Failed, format!("Failed: {trouble}"));
+fn for_reader(block: &Block, seen: &BlockResult, drift: Option<&Drift>) -> Verdict {
+    if let Some(abort_reason) = &seen.abort_reason {
+        return Verdict::new(Mark::Failed, format!("Failed: {abort_reason}"));
     }
     if compare::has_failed(block, seen) {
         let code = seen.steps.last().map_or(0, |step| step.exit);
