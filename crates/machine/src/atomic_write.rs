@@ -3,7 +3,8 @@
 //!
 //! The new content is written to a temporary file in the same directory, which is then synced and
 //! renamed. Kinds call [`replace`] once they know that a file must change. A [`ConfinedPath`] is a
-//! path that a collect rule may have restricted to one directory.
+//! path that may be restricted to one directory, for a resource that another host has exported.
+//! An [`OpenDirectory`] is a handle to the parent directory of a path, plus the file's name in it.
 //!
 //! A write fails if the path holds anything other than a regular file. For example, a write to a
 //! symbolic link changes neither the link nor its target. Errors of type `String` are messages for
@@ -35,12 +36,12 @@ pub struct NewFile {
     pub owner: Option<(u32, u32)>,
 }
 
-/// Replaces the file at `target` with the data that `fill` writes. The new file keeps the owner and
-/// mode of the old one. If there was no old file, the new file gets `mode`.
+/// Replaces the file at `target` with the data that `write_content` writes. The new file keeps the
+/// owner and mode of the old one. If there was no old file, the new file gets `mode`.
 pub fn replace<'a>(
     target: impl Into<ConfinedPath<'a>>,
     mode: u32,
-    fill: impl FnOnce(&mut File) -> io::Result<()>,
+    write_content: impl FnOnce(&mut File) -> io::Result<()>,
 ) -> Result<(), String> {
     let target = target.into();
     let explain_error = |error: io::Error| explain(target.path, &error);
@@ -48,7 +49,9 @@ pub fn replace<'a>(
     let old_file = open(target)?;
     let directory = OpenDirectory::to(target).map_err(explain_error)?;
     let defaults = NewFile { mode, owner: None };
-    replace_in(&directory, old_file.as_ref(), defaults, fill, |_| Ok(())).map_err(explain_error)
+    let accept_any_file = |_: &Path| Ok(());
+    replace_in(&directory, old_file.as_ref(), defaults, write_content, accept_any_file)
+        .map_err(explain_error)
 }
 
 /// Like [`replace`], in an open directory. The file takes its owner and mode from `old_file`, or
@@ -58,7 +61,7 @@ pub fn replace_in(
     directory: &OpenDirectory<'_>,
     old_file: Option<&File>,
     defaults: NewFile,
-    fill: impl FnOnce(&mut File) -> io::Result<()>,
+    write_content: impl FnOnce(&mut File) -> io::Result<()>,
     before_rename: impl FnOnce(&Path) -> io::Result<()>,
 ) -> io::Result<()> {
     // A replacement is private until it gets the owner and mode of the old file.
@@ -66,8 +69,10 @@ pub fn replace_in(
     let (mut temporary, mut file) =
         Temporary::file(directory.dir(), Mode::from_bits_truncate(initial_mode))?;
 
+    // The extended attributes, such as ACLs, are copied now. Only the file capabilities (see
+    // `setcap`) are held back until the end.
     let capabilities = match old_file {
-        Some(old_file) => attributes::carry(old_file, &file)?,
+        Some(old_file) => attributes::copy_extended(old_file, &file)?,
         None => {
             undo_umask(&file, defaults.mode)?;
             selinux::label_file(directory.dir(), directory.name(), &file);
@@ -75,7 +80,7 @@ pub fn replace_in(
         }
     };
 
-    fill(&mut file)?;
+    write_content(&mut file)?;
 
     if let Some(old_file) = old_file {
         copy_owner_and_mode(&old_file.metadata()?, &file)?;
@@ -88,6 +93,8 @@ pub fn replace_in(
     // Without the sync, a power failure could leave an empty file under the final name.
     temporary.sync(&file)?;
     before_rename(&temporary.name)?;
+
+    // This is the atomic rename to the final name.
     temporary.put(directory.name())
 }
 
@@ -143,9 +150,10 @@ pub fn open_in(
     }
 }
 
-/// Opens the entry that `directory` was opened for. Fails with `ELOOP` if that is a symbolic link.
+/// Opens the file that `directory` names. Fails with `ELOOP` if that is a symbolic link.
 fn open_without_following(directory: &OpenDirectory<'_>) -> io::Result<File> {
-    let descriptor = openat(directory.dir(), directory.name(), reading(), Mode::empty())?;
+    let read_only_flags = reading();
+    let descriptor = openat(directory.dir(), directory.name(), read_only_flags, Mode::empty())?;
     Ok(File::from(descriptor))
 }
 

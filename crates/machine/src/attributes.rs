@@ -155,7 +155,7 @@ impl Capabilities {
 pub fn carry_from(dir: BorrowedFd<'_>, name: &Path, new: &File) -> io::Result<Capabilities> {
     let flags = OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
     match openat(dir, name, flags, Mode::empty()).map(File::from) {
-        Ok(old) if old.metadata()?.is_file() => carry(&old, new),
+        Ok(old) if old.metadata()?.is_file() => copy_extended(&old, new),
         Ok(_) | Err(Errno::ENOENT) => {
             super::selinux::label_file(dir, name, new);
             Ok(Capabilities::default())
@@ -165,7 +165,7 @@ pub fn carry_from(dir: BorrowedFd<'_>, name: &Path, new: &File) -> io::Result<Ca
 }
 
 /// Like [`carry_from`], but copies from an open regular file, which may be an `O_PATH` handle.
-pub(crate) fn carry(old: &File, new: &File) -> io::Result<Capabilities> {
+pub(crate) fn copy_extended(old: &File, new: &File) -> io::Result<Capabilities> {
     let mut all = ExtendedAttributes::of(old)?;
     let capabilities = Capabilities::take(&mut all, old)?;
     all.put_on(new)?;
@@ -224,10 +224,10 @@ mod tests {
         let [old_file, new_file] = [&old, &new].map(|path| File::create(path).unwrap());
         assert!(get(&new, access).is_some(), "inherited from the directory");
         sys::removexattr(&old, access).unwrap();
-        drop(carry(&old_file, &new_file).unwrap());
+        drop(copy_extended(&old_file, &new_file).unwrap());
         assert_eq!(get(&new, access), None);
         assert!(set(&old, access, &list()) && set(&old, "user.note", b""));
-        drop(carry(&old_file, &new_file).unwrap());
+        drop(copy_extended(&old_file, &new_file).unwrap());
         assert_eq!(get(&new, "user.note").as_deref(), Some(&b""[..]));
         assert!(get(&new, access).is_some());
         assert_eq!(fs::metadata(&new).unwrap().mode() & 0o7777, 0o600, "the file is still private");

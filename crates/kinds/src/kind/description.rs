@@ -1,7 +1,11 @@
 //! The description of a kind: its fields, and the functions that build and inspect its resources.
 //!
-//! Each kind defines one static [`Kind`], starting from the defaults of [`Kind::new`]. Most fields
-//! are documented at the method with the same name, through which other code reads them.
+//! A *kind* is a resource type, such as `file` or `pkg`. Each kind defines one static [`Kind`],
+//! starting from the defaults of [`Kind::new`]. The site is checked against this description, and
+//! the compiler then calls [`Kind::build`] for each resource.
+//!
+//! A host can *export* a resource, which other hosts then apply if a *collect rule* selects it.
+//! Several fields below limit what such a resource may do to the collecting host.
 
 use std::sync::Arc;
 
@@ -13,7 +17,8 @@ use quorate_base::ident::ResourceId;
 use quorate_base::spec::rule::Allowance;
 use quorate_base::spec::{Export, Fields};
 
-/// What a collect rule must list under `allow`, each with the risk for the error message.
+/// The allowances that a collect rule must list under `allow`. Each comes with a description of the
+/// risk, which the error message shows if the rule lacks that allowance.
 pub(crate) type NeededAllowances = Vec<(Allowance, String)>;
 
 /// Builds a resource, or returns every mistake in its fields. The fields must have the types that
@@ -23,43 +28,89 @@ pub type Build = fn(&ResourceId, &Fields) -> Result<Arc<dyn Resource>, Vec<Field
 /// A resource kind: its field tables, and the functions that build and inspect its resources.
 #[derive(Debug)]
 pub struct Kind {
+    /// The name of the kind in a graph file, for instance `file`.
     pub name: &'static str,
+    /// All fields that the kind accepts.
     pub fields: &'static [FieldDef],
+    /// The values that a resource of this kind can send to other resources.
     pub sends: &'static [FieldDef],
-    pub places: &'static [&'static str],
-    /// `None` if a resource cannot choose where it writes.
-    pub paths: Option<KindPaths>,
-    pub inputs: fn(&Fields) -> &'static [&'static str],
-    pub sealable: &'static [&'static str],
+    /// Builds a resource from its fields.
+    pub build: Build,
+    /// The safety declarations that every kind must make: how much a resource can do to its host,
+    /// how a failed run is retried, which changes are destructive, and whether it works in a
+    /// container.
     pub conduct: Conduct,
-    /// The names of this kind in Ansible, Puppet or Salt, with spaces between them.
-    pub other_names: &'static str,
-    /// The fields of those tools that need more than another name, each with the advice.
-    pub foreign_fields: &'static [(&'static str, &'static str)],
-    pub inverse: fn(&Fields) -> Option<Fields>,
-    pub subject: fn(&ResourceId, &Fields) -> Option<String>,
+
+    // Where a resource acts.
+    /// The *names of the fields* that say where a resource acts, such as `path`. They cannot
+    /// receive a value from another resource (`recv`), because the agent orders resources by their
+    /// paths before any of them runs.
+    pub places: &'static [&'static str],
+    /// Computes the *paths themselves*, such as `/etc/motd`, whereas `places` only names fields.
+    /// A collect rule uses them to confine a resource to a directory. `None` if a resource cannot
+    /// choose where it writes.
+    pub paths: Option<KindPaths>,
+    /// Returns the names of the fields that hold paths of input files, such as `source`. A relative
+    /// path in such a field is resolved against the directory of the graph file.
+    pub inputs: fn(&Fields) -> &'static [&'static str],
+
+    // Conflicts between resources.
+    /// Names the *whole* file or store key that a resource writes to. For example, all `line`
+    /// resources of one file return the path of that file. Resources with the same managed object
+    /// are checked for conflicts with each other.
     pub managed_object: fn(&ResourceId, &Fields) -> Option<String>,
+    /// Names the *exact item* that a resource manages, such as one setting or one package. Two
+    /// settings in one file have the same `managed_object`, but different subjects. When an export
+    /// is withdrawn, the collecting host keeps the item if another resource has the same subject.
+    /// Returns `None` for a whole file or directory, whose path [`Resource::hints`] gives.
+    pub subject: fn(&ResourceId, &Fields) -> Option<String>,
+    /// Returns the properties that a resource wants its managed object to have, such as the content
+    /// or mode. The check for conflicts compares these.
     pub aspects: fn(&ResourceId, &Fields) -> Vec<Aspect>,
-    pub flapping_cause: fn(&Fields) -> Option<&'static str>,
-    pub warnings: fn(&ResourceId, &Fields) -> Vec<FieldError>,
-    /// The allowances that a collect rule needs besides `power`. The first argument holds the
-    /// fields that the exporting host chose, and the second holds all fields.
+
+    // Exports.
+    /// The fields whose values never appear in a message, status or log. They may be encrypted
+    /// (`seal`) when the resource is exported.
+    pub sealable: &'static [&'static str],
+    /// Returns the allowances that a collect rule needs besides `allow: [power]`. The first
+    /// argument holds the fields that the exporting host chose, and the second holds all fields.
     pub needed_allowances: fn(&Fields, &Fields) -> NeededAllowances,
-    /// Whether a change can remove the cause of other failures, as a package does that brings the
-    /// owner of a file. Failed resources then run again, if their kind `checks_first`.
+    /// Returns the fields of the opposite resource, such as the same file with `state: absent`, if
+    /// there is one. When an export is withdrawn, the collecting host can run it once to clean up.
+    pub inverse: fn(&Fields) -> Option<Fields>,
+
+    // Runs and their undo.
+    /// Whether a change by such a resource can fix the failures of other resources. For example, a
+    /// file fails because its owner does not exist, until a package creates that user. After such a
+    /// change, the agent retries each failed resource whose kind has `checks_first`.
     pub unblocks: bool,
-    /// Whether a run changes nothing if all is right, so that one more run does no harm.
+    /// Whether a run changes nothing if the host is already correct, so that it is safe to repeat.
     pub checks_first: bool,
-    /// For a package source: whether it has yet to work as declared. First installations wait for
-    /// that. This blocks.
+    /// For a package repository: returns whether it has never worked with its current fields. Until
+    /// it has, new packages are not installed, because they could come from the wrong repository.
+    /// Does blocking I/O.
     pub is_untried_source: fn(&ResourceId, &Fields, &Context) -> bool,
-    /// For a kind that unpacks files: the trees of its resources that a filter chooses.
+    /// For `archive`: loads from the state directory which files each resource has unpacked. The
+    /// caller passes a filter that selects the resources by their ID and target directory.
     pub unpacked_trees: LoadTrees,
+    /// Restores the old state after a resource has left the site. `None` if the kind leaves nothing
+    /// on the host.
+    pub undo: Option<&'static dyn Undo>,
+
+    // Advice for the user.
+    /// Returns a warning, with a fix, for each field that is valid but probably a mistake.
+    pub warnings: fn(&ResourceId, &Fields) -> Vec<FieldError>,
     /// A warning for every export of this kind, and the advice that goes with it.
     pub export_warning: Option<(&'static str, &'static str)>,
-    /// `None` if the kind leaves nothing on the host.
-    pub undo: Option<&'static dyn Undo>,
-    pub build: Build,
+    /// Returns the likely cause if a resource has to make the same change again and again, such as
+    /// another program that writes the file. Returns `None` if frequent changes can be normal, for
+    /// example when the resource copies a file that is often updated.
+    pub flapping_cause: fn(&Fields) -> Option<&'static str>,
+    /// The names of this kind in Ansible, Puppet or Salt, separated by spaces.
+    pub other_names: &'static str,
+    /// Fields of those tools that have no direct equivalent, each with advice on what to write
+    /// instead. For example, Ansible's `src` becomes either `source` or `template`.
+    pub foreign_fields: &'static [(&'static str, &'static str)],
 }
 
 impl Kind {
@@ -118,21 +169,17 @@ impl Kind {
         self.sends
     }
 
-    /// The fields that say where a resource acts, such as `path`. These fields cannot receive their
-    /// values from another resource (`recv`), because the agent needs all paths before any resource
-    /// runs. The agent uses the paths to order resources, for example a directory before its files.
+    /// The names of the fields that say where a resource acts.
     pub fn places(&self) -> &'static [&'static str] {
         self.places
     }
 
-    /// The names of the fields that hold paths of input files. A relative path in such a field is
-    /// resolved against the directory of the graph file.
+    /// The names of the fields that hold paths of input files.
     pub fn inputs(&self, fields: &Fields) -> &'static [&'static str] {
         (self.inputs)(fields)
     }
 
-    /// Fields whose values never appear in a message, status or log. These fields may be encrypted
-    /// (`seal`) when the resource is exported.
+    /// The names of the fields whose values are secret.
     pub fn sealable(&self) -> &'static [&'static str] {
         self.sealable
     }
@@ -142,55 +189,39 @@ impl Kind {
         self.conduct.power
     }
 
-    /// Returns the fields of the opposite resource, for example the same file with `state: absent`.
-    /// When an export is withdrawn, the collecting host can run the opposite resource once to clean
-    /// up. `None` if the kind cannot be undone.
+    /// The fields of the opposite resource, if there is one.
     pub fn inverse(&self, fields: &Fields) -> Option<Fields> {
         (self.inverse)(fields)
     }
 
-    /// Identifies what the resource manages, such as a store key or one line of a file. Returns
-    /// `None` if the resource manages a whole file or directory. In that case, [`Resource::hints`]
-    /// gives the path.
-    ///
-    /// The result is used to detect that two resources manage the same thing. This matters, for
-    /// example, when the export of a collected `kv` resource is withdrawn. The collecting host is
-    /// then about to remove the resource's key. If another resource still manages that key, the
-    /// host must keep the key.
+    /// The exact item that the resource manages, such as one setting.
     pub fn subject(&self, id: &ResourceId, fields: &Fields) -> Option<String> {
         (self.subject)(id, fields)
     }
 
-    /// Names the object that the resource writes to: a file, or a key in the store. Resources that
-    /// return the same name are checked for conflicts with each other. For example, all `line`
-    /// resources of one file return the path of that file.
+    /// The whole file or store key that the resource writes to.
     pub fn managed_object(&self, id: &ResourceId, fields: &Fields) -> Option<String> {
         (self.managed_object)(id, fields)
     }
 
-    /// Returns the properties that the resource wants its file or key to have, such as the content
-    /// or mode. These properties are compared to find conflicts between resources.
+    /// The properties that the resource wants its managed object to have.
     pub fn aspects(&self, id: &ResourceId, fields: &Fields) -> Vec<Aspect> {
         (self.aspects)(id, fields)
     }
 
-    /// Returns a hint for the user when a resource has to make the same change again and again. The
-    /// hint names the likely cause: another program or host undoes the change. Returns `None` if
-    /// frequent changes can be normal, for example when the resource copies a file that is often
-    /// updated.
+    /// The likely cause if the resource has to make the same change again and again.
     pub fn flapping_cause(&self, fields: &Fields) -> Option<&'static str> {
         (self.flapping_cause)(fields)
     }
 
-    /// Returns a warning for each field that probably does not mean what the user expects. Each
-    /// warning suggests a fix. Warnings do not prevent the resource from being built.
+    /// Returns the kind's own warnings, and those about template braces (`{{ … }}`) in the fields.
     pub fn warnings(&self, id: &ResourceId, fields: &Fields) -> Vec<FieldError> {
         let mut warnings = (self.warnings)(id, fields);
         braces::in_local(self, id, fields, &mut warnings);
         warnings
     }
 
-    /// Returns the warnings about exporting a resource.
+    /// Returns the warnings about exporting a resource, including those about template braces.
     pub fn export_warnings(
         &self,
         id: &ResourceId,
@@ -208,8 +239,7 @@ impl Kind {
         Some(FieldError { field: None, message: message.to_owned(), help: Some(help.to_owned()) })
     }
 
-    /// Builds a resource, or returns every mistake in its fields. The fields must have the types
-    /// that the kind's field table declares. Has no side effects.
+    /// Builds a resource, or returns every mistake in its fields. See [`Build`].
     pub fn build(
         &self,
         id: &ResourceId,

@@ -2,6 +2,10 @@
 //!
 //! The compiler builds a [`Resource`] from its fields, and orders it by its hints and relations.
 //! The agent then sets up its watches, and runs it at the start and after each of their events.
+//!
+//! A *run* checks the resource, and corrects it if needed. A *refresh* is a run that a change of
+//! another resource has triggered through `notify`, for example to restart a service. A directory
+//! with `purge` deletes all entries that no resource manages.
 
 use std::fmt::Debug;
 use std::path::{Path, PathBuf};
@@ -39,42 +43,47 @@ pub trait Resource: Send + Sync + Debug {
         Hints::default()
     }
 
-    /// The names and paths that order this resource against others.
+    /// The names and paths from which the graph derives further automatic edges. For example, a
+    /// file names its owner, so that it runs after the `user` resource with that name.
     fn relations(&self) -> Option<Relations> {
         None
     }
 
-    /// A further file that the resource may create, and that `purge` must spare.
+    /// A file that the resource may create besides the path in [`Resource::hints`]. `purge` must
+    /// not delete it.
     fn second_path(&self) -> Option<PathBuf> {
         None
     }
 
-    /// All files besides that of [`Resource::hints`] that `purge` must spare.
+    /// Like [`Resource::second_path`], for a resource that may create several such files.
     fn further_paths(&self) -> Vec<PathBuf> {
         Vec::from_iter(self.second_path())
     }
 
-    /// Hides the secrets that the resource has left on the host. Another resource may print them
-    /// before this one has run.
+    /// Registers the secrets that earlier runs have left on the host, so that they are masked in
+    /// all output. Another resource could otherwise print them before this one has run.
     fn recall_secrets(&self, _id: &ResourceId, _state_dir: &Path) {}
 
-    /// The file to which the resource adds only a part. The agent does not let it create that file
-    /// while a package may still bring it.
+    /// The file of which the resource manages only a part, such as one line. The agent does not let
+    /// the resource create that file while a package may still install it.
     fn adds_to(&self) -> Option<&Path> {
         None
     }
 
-    /// Names the file that the resource edits. Runs with the same name can share an `EditGroup`.
+    /// Names the file that the resource edits. Resources that return the same name can apply their
+    /// edits together, in an `EditGroup`.
     fn edit_group(&self) -> Option<String> {
         None
     }
 
-    /// For a unit that a refresh may only reload: the paths that it reads only when it starts.
+    /// For a service that a refresh may reload instead of restarting: the paths that the service
+    /// reads only at its start, so that a reload does not apply their changes.
     fn restart_paths(&self) -> Option<Vec<PathBuf>> {
         None
     }
 
-    /// The path that a run may write. The agent does not let it write below a missing mount.
+    /// The path that a run may write. If that is on a file system that should be mounted but is
+    /// not, the agent does not let the run write.
     fn writes_at(&self) -> Option<PathBuf> {
         self.hints().path
     }
@@ -84,24 +93,25 @@ pub trait Resource: Send + Sync + Debug {
         false
     }
 
-    /// A digest of the state on the machine, for a resource whose failed changes cause events.
-    /// After a failed run, the agent drops the resource's events while the digest stays the same.
-    /// Runs on the agent's loop, so it must be quick.
+    /// A digest of the resource's state on the host, for a resource whose failed runs trigger its
+    /// own watches. After a failed run, the agent ignores those events while the digest stays the
+    /// same. The agent's event loop calls this, so it must be quick.
     fn observe(&self) -> Option<u64> {
         None
     }
 
-    /// Follows the health of the resource. Its kind must be in [`health::MONITORED_KINDS`].
+    /// Creates a monitor that reports whether the resource is healthy. Only the kinds in
+    /// [`health::MONITORED_KINDS`] may have one.
     fn monitor(&self) -> Option<Box<dyn health::Monitor>> {
         None
     }
 
-    /// Whether a run acts whatever it finds, as a command without a guard does.
+    /// Whether every run acts without checking first, as an unconditional `exec` does.
     fn acts_each_time(&self) -> bool {
         false
     }
 
-    /// Whether the resource runs again after a change of any resource before it.
+    /// Whether the resource runs again after a change of any predecessor.
     fn follows_changes(&self) -> bool {
         false
     }
@@ -111,7 +121,8 @@ pub trait Resource: Send + Sync + Debug {
         true
     }
 
-    /// Whether the resource only orders others, so that the log and the events leave it out.
+    /// Whether the resource does no work and exists only to order others, as some in a Puppet
+    /// catalog do. The log and the events omit such a resource.
     fn is_border(&self) -> bool {
         false
     }
@@ -176,7 +187,7 @@ pub enum Watch {
     Every(Duration),
     /// A command that is kept running. Each line of its output is an event, and so is its exit.
     Command(Line),
-    /// Events that the kind supplies itself.
+    /// Events from a source that the kind implements itself.
     Source(Arc<dyn Source>),
 }
 

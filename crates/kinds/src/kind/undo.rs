@@ -423,7 +423,7 @@ pub(crate) async fn record(
     let new: Vec<_> = claims.into_iter().filter_map(|it| Some((before(&it.aspect)?, it))).collect();
     let Some(object) = new.first().map(|(_, claim)| claim.object.clone()) else { return Ok(()) };
     blocking(move || {
-        let mut notes = recorder.notes(&object);
+        let mut notes = recorder.start_notes(&object);
         for (before, claim) in new {
             notes.record_original(id.kind(), &claim.aspect, before);
         }

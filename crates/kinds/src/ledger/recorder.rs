@@ -1,4 +1,4 @@
-//! Lets a run write to the ledger, so that its changes can be undone later.
+//! Lets a run write to the ledger, the host's record of old states from which changes are undone.
 //!
 //! The agent puts a [`Recorder`] into the context of a run. Before the run changes an object, it
 //! records the *original* state of each *part* that it manages, such as the content or the mode of
@@ -17,7 +17,7 @@ use super::{Claim, Deploy, Entries, Entry, Ledger, Part, Revision, SharedOwner};
 use quorate_base::spec::Fields;
 use quorate_machine::resource_state::await_changes;
 
-/// Describes a resource as the owner of one of its parts.
+/// Returns the *owner* to store in the entry of a part: the resource that manages the part.
 pub type Describer = Box<dyn Fn(&Part) -> SharedOwner + Send + Sync>;
 
 /// The access of one run to the ledger. Only a resource that may have to be undone gets one.
@@ -29,22 +29,24 @@ pub struct Recorder {
     pub fields: Fields,
     /// Describes the resource for a new entry.
     pub owner: Describer,
-    /// Whether a collect rule has made the resource. Such a run continues even if its entries
-    /// cannot be saved, because a list of backends must stay current when the disk is full.
+    /// Whether the resource was collected from another host. Such a run continues even if its
+    /// entries cannot be saved, because a load balancer's list of backends, for example, must stay
+    /// current when the disk is full.
     pub is_collected: bool,
-    /// Whether an earlier agent may have managed the resource without a ledger.
+    /// Whether an earlier agent may have managed the resource without a ledger. See
+    /// [`Recorder::note_unchanged`].
     pub may_adopt: bool,
-    /// The numbers of the entries that this run has made.
+    /// The numbers of the entries that this run has added to the ledger.
     pub made: Mutex<Vec<u64>>,
 }
 
 impl Recorder {
     /// Starts recording the parts of one object. Nothing is written until [`ObjectNotes::save`].
-    pub(crate) fn notes<'a>(&'a self, object: &'a str) -> ObjectNotes<'a> {
-        ObjectNotes { recorder: self, object, drafts: Vec::new(), forgets_a_value: false }
+    pub(crate) fn start_notes<'a>(&'a self, object: &'a str) -> ObjectNotes<'a> {
+        ObjectNotes { recorder: self, object, drafts: Vec::new(), drops_a_written_value: false }
     }
 
-    /// Returns the open entry of a part.
+    /// Returns the open entry for `claim`, which names an object and one of its parts.
     pub(crate) fn entry(&self, claim: &Claim) -> Option<Entry> {
         self.ledger.open(claim)
     }
@@ -56,7 +58,7 @@ impl Recorder {
     }
 
     /// Call this if the run has changed nothing. The state that it found may then be the work of an
-    /// earlier agent, so its new entries are marked as having no original.
+    /// earlier agent, so its new entries are *adopted*: marked as having no known original.
     pub fn note_unchanged(&self) {
         let new_entries = self.lock_new_entries();
         if self.may_adopt && !new_entries.is_empty() {
@@ -64,21 +66,22 @@ impl Recorder {
         }
     }
 
-    /// Removes the entries of a rejected change. Others may change the object before the next
-    /// attempt, which must then record the original again.
-    pub(crate) fn retract(&self) {
+    /// Removes this run's entries after its change was rejected. Another program may change the
+    /// object before the next attempt, which must then record the original again.
+    pub(crate) fn remove_new_entries(&self) {
         let ended = std::mem::take(&mut *self.lock_new_entries());
-        drop(self.ledger.revise(|_| Revision { ended, ..Revision::default() }));
+        let removal = Revision { ended, ..Revision::default() };
+        drop(self.ledger.revise(|_| removal));
     }
 
-    /// Makes the running resource the owner of an entry. This blocks.
+    /// Makes the running resource the owner of an entry. Does blocking I/O.
     pub(crate) fn take_over(&self, number: u64) -> Result<(), String> {
         self.edit_entry(number, |entry| entry.owner = (self.owner)(&entry.claim.aspect))
     }
 
-    /// Replaces the original state in an entry. This blocks.
-    pub(crate) fn amend(&self, number: u64, before: Json) -> Result<(), String> {
-        self.edit_entry(number, |entry| entry.before = before)
+    /// Replaces the original state in an entry. Does blocking I/O.
+    pub(crate) fn replace_original(&self, number: u64, original: Json) -> Result<(), String> {
+        self.edit_entry(number, |entry| entry.before = original)
     }
 
     /// Changes an entry in the ledger, if it still exists.
@@ -108,7 +111,7 @@ pub(crate) struct ObjectNotes<'a> {
     object: &'a str,
     drafts: Vec<Draft>,
     /// Whether a value was removed from the written values of an entry.
-    forgets_a_value: bool,
+    drops_a_written_value: bool,
 }
 
 /// The run's copy of one entry.
@@ -124,7 +127,7 @@ impl ObjectNotes<'_> {
         &mut self,
         kind: &str,
         part: &Part,
-        before: impl Serialize,
+        original: impl Serialize,
     ) -> bool {
         if self.load_draft(part).is_some() {
             return false;
@@ -132,7 +135,7 @@ impl ObjectNotes<'_> {
 
         let claim = Claim::new(self.object, part.clone());
         let owner = (self.recorder.owner)(part);
-        let mut entry = Entry::new(kind, claim, serde_json::json!(before), owner);
+        let mut entry = Entry::new(kind, claim, serde_json::json!(original), owner);
         entry.deploy = self.recorder.deploy.clone();
         self.drafts.push(Draft { entry, needs_saving: true });
         true
@@ -153,7 +156,7 @@ impl ObjectNotes<'_> {
         let written = &mut draft.entry.written;
 
         let is_recorded = match part {
-            // A missing path is created again with the last mode, so the new mode must be last.
+            // A deleted path is recreated with the last mode in the list, so only that one counts.
             Part::Mode => written.last().is_some_and(|last| last == new),
             _ => written.iter().any(|value| value == new),
         };
@@ -161,14 +164,15 @@ impl ObjectNotes<'_> {
             return;
         }
 
-        // The change may still fail, so the current value stays listed if the agent has written it.
+        // The list shrinks to `new`, plus `current` if the agent has written that, because the
+        // change may still fail. For example, writing c over b turns [a, b] into [b, c].
         let is_current = |value: &String| Some(value.as_str()) == current;
-        let forgets_a_value = written.iter().any(|value| !is_current(value) && value != new);
+        let drops_a_written_value = written.iter().any(|value| !is_current(value) && value != new);
         written.retain(|value| is_current(value) && value != new);
         written.push(new.to_owned());
 
         draft.needs_saving = true;
-        self.forgets_a_value |= forgets_a_value;
+        self.drops_a_written_value |= drops_a_written_value;
     }
 
     /// Replaces the whole list of written values. The last one is the value that the run writes.
@@ -178,19 +182,20 @@ impl ObjectNotes<'_> {
             return;
         }
 
-        let forgets_a_value = draft.entry.written.iter().any(|value| !written.contains(value));
+        let drops_a_written_value =
+            draft.entry.written.iter().any(|value| !written.contains(value));
         draft.entry.written = written;
         draft.needs_saving = true;
-        self.forgets_a_value |= forgets_a_value;
+        self.drops_a_written_value |= drops_a_written_value;
     }
 
     /// Replaces the original state of a part that has an entry.
-    pub(crate) fn set_before(&mut self, part: &Part, before: impl Serialize) {
-        let before = serde_json::json!(before);
+    pub(crate) fn set_original(&mut self, part: &Part, original: impl Serialize) {
+        let original = serde_json::json!(original);
         if let Some(draft) = self.load_draft(part)
-            && draft.entry.before != before
+            && draft.entry.before != original
         {
-            draft.entry.before = before;
+            draft.entry.before = original;
             draft.needs_saving = true;
         }
     }
@@ -208,10 +213,10 @@ impl ObjectNotes<'_> {
             return Ok(());
         }
 
-        // The change that replaced a forgotten value must reach the disk first. Otherwise a power
+        // The change that replaced a dropped value must reach the disk first. Otherwise a power
         // failure could bring that value back, and it would no longer count as the agent's.
-        if self.forgets_a_value {
-            self.forgets_a_value = false;
+        if self.drops_a_written_value {
+            self.drops_a_written_value = false;
             await_changes()?;
         }
 

@@ -172,7 +172,7 @@ impl Replacement {
             |entry| Entry { fate: Fate::Due(Reason::Rollback), may_lock_out: true, ..entry };
         let entries = Box::new(step.current().into_iter().map(as_rollback));
         if step.undo_all(entries, cx).await.error.is_none() {
-            recorder.retract();
+            recorder.remove_new_entries();
         }
     }
 

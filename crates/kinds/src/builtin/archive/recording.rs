@@ -77,7 +77,7 @@ impl<'a> Recording<'a> {
     /// Writes the entry of the archive. A renamed archive dates from the deploy of its
     /// predecessor, so that a rollback of the new name deletes nothing.
     pub(super) fn add_entry(&self, predecessor: Option<UndoMark>) -> io::Result<()> {
-        let mut notes = self.recorder.notes(&self.claim.object);
+        let mut notes = self.recorder.start_notes(&self.claim.object);
         notes.record_original(ARCHIVE, &self.claim.aspect, false);
         notes.record_write(&self.claim.aspect, None, &self.mark.to_string());
         notes.save().map_err(io::Error::other)?;

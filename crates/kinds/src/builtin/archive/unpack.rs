@@ -26,7 +26,7 @@ use super::write::Writer;
 use super::{Declaration, adoption, downloads, links, stored};
 use crate::builtin::file::effects::{group_id, user_id};
 use crate::builtin::file::overrides::Overrides;
-use crate::builtin::file::run_for;
+use crate::builtin::file::run_as_file;
 use crate::builtin::file::tree_permissions::unless_gone;
 use crate::kind::{Context, Outcome, PathFilter, UnpackedTree};
 use crate::ledger::digest;
@@ -530,7 +530,7 @@ impl Unpacker<'_> {
             fields.extend(ids.gid.map(|gid| ("group", Value::Str(gid.to_string()))));
         }
 
-        let outcome = run_for(&format!("{}/", path.display()), &fields, self.cx);
+        let outcome = run_as_file(&format!("{}/", path.display()), &fields, self.cx);
         Ok(outcome.map_err(io::Error::other)?.status_text())
     }
 }

@@ -94,7 +94,7 @@ impl Wanted {
         let Some(recorder) = &cx.recorder else { return Ok(Vec::new()) };
         let key = self.entry.clone();
         let Claim { object, aspect } = claim(&key.user, key.file.as_deref(), &key.fingerprint);
-        let mut notes = recorder.notes(&object);
+        let mut notes = recorder.start_notes(&object);
         let recorded = notes.get(&aspect).cloned();
         let earlier = recorded.as_ref().map(|entry| earlier_keys(entry, &key)).unwrap_or_default();
         if recorded.is_some() && (earlier.is_empty() || !cx.apply) {
@@ -111,7 +111,7 @@ impl Wanted {
         // The entry has moved here from an earlier key, and lists that one until it has gone.
         if recorded.before::<Before>()?.key != key {
             let line = line.filter(|_| !recorded.written.contains(&key.fingerprint));
-            notes.set_before(&aspect, Before { line, key: key.clone() });
+            notes.set_original(&aspect, Before { line, key: key.clone() });
         }
         let left = Vec::from_iter(
             earlier.into_iter().filter(|old| line_of(old, user, None, draft()).is_some()),

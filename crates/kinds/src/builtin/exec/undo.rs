@@ -60,7 +60,7 @@ pub(super) async fn record_start(cx: &Context) -> Result<Option<Entry>, String> 
 pub(super) async fn retract_start(cx: &Context) -> Result<(), String> {
     let Some(recorder) = cx.recorder.clone() else { return Ok(()) };
     blocking(move || {
-        recorder.retract();
+        recorder.remove_new_entries();
         Ok(())
     })
     .await
@@ -77,7 +77,7 @@ pub(super) async fn record_success(entry: Option<Entry>, cx: &Context) -> Result
         if Commands.acts(&recorder.fields) {
             quorate_base::disk::sync_after_command();
         }
-        recorder.amend(entry.n, run)
+        recorder.replace_original(entry.n, run)
     })
     .await
 }

@@ -102,7 +102,7 @@ pub fn find_widenings(
         if vertex.meta.noop || !follows_source(&vertex.id, &vertex.fields) {
             continue;
         }
-        let Ok((root, wanted)) = fields::wanted(&vertex.id, &vertex.fields) else { continue };
+        let Ok((root, wanted)) = fields::parse_wanted(&vertex.id, &vertex.fields) else { continue };
         for Candidate { path, now, copied } in candidates(&root, &wanted.body) {
             let created = created.get_or_init(|| created_paths(ledger));
             let is_of_other = path != root

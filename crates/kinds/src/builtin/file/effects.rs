@@ -133,7 +133,7 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &FileJob<'a>) -> Result<Out
         WantedPermissions { ids, mode: mode.or_else(|| kept_mode(path, wanted, &observed, job)) };
     let actions = match plan(&observed, wanted, rights) {
         Ok(actions) => actions,
-        Err(problem) if matches!(observed, Observed::Missing | Observed::Orphan) => {
+        Err(problem) if matches!(observed, Observed::Missing | Observed::ParentMissing) => {
             return Err(Trouble::Lacking(format!("{name} {problem}")));
         }
         Err(problem) => return Err(Trouble::Failed(format!("{name} {problem}"))),
@@ -280,7 +280,7 @@ fn implied_mode(
 ) -> Option<u32> {
     // A copy that is created again stays as private as it was.
     let copied = match (copied, observed) {
-        (Some(mode), Observed::Missing | Observed::Orphan) => {
+        (Some(mode), Observed::Missing | Observed::ParentMissing) => {
             let kept = privacy::kept_mode(path, job.recorder);
             Some(kept.map_or(mode, |kept| privacy::without_new_readers(mode, kept)))
         }
@@ -322,7 +322,7 @@ fn exposes(wanted: &Wanted, actions: &[Action]) -> bool {
 /// The mode for a new path, or for new content, where the site has dropped a private `mode`.
 fn kept_mode(path: &Path, wanted: &Wanted, observed: &Observed, job: &FileJob<'_>) -> Option<u32> {
     let is_written = match observed {
-        Observed::Missing | Observed::Orphan => true,
+        Observed::Missing | Observed::ParentMissing => true,
         Observed::File { same: false, .. } => wanted.has_content() && !wanted.directory,
         _ => false,
     };
@@ -446,7 +446,7 @@ fn observe(
     let seen = place.map_or(Ok(None), |place| place.look())?;
     let (Some(place), Some(seen)) = (place, seen) else {
         let orphan = wanted.parents && path.parent().is_some_and(|parent| !parent.exists());
-        return Ok(if orphan { Observed::Orphan } else { Observed::Missing });
+        return Ok(if orphan { Observed::ParentMissing } else { Observed::Missing });
     };
     let attributes = seen.attributes;
     match seen.sort {

@@ -18,7 +18,7 @@ use quorate_base::spec::Fields;
 
 /// Validates the fields of a `file` resource. Returns the path that the resource manages, and the
 /// state that this path should have.
-pub(super) fn wanted(
+pub(super) fn parse_wanted(
     id: &ResourceId,
     fields: &Fields,
 ) -> Result<(PathBuf, Wanted), Vec<FieldError>> {

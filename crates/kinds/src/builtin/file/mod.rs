@@ -67,10 +67,11 @@ use quorate_machine::own_moves::MoveAnnouncer;
 use quorate_machine::path::clean;
 use quorate_machine::small_file;
 
-/// The kind `file`.
+/// The description of the kind. [`Kind`] explains each field.
 pub(crate) static KIND: Kind = Kind {
     places: PATH_FIELDS,
     paths: Some(KindPaths {
+        // These fields would override a `path` that a collect rule has set.
         rivals: &["dirname", "basename"],
         of: |id, fields| vec![result_path(id.name(), fields)],
         ..KindPaths::PATH
@@ -89,6 +90,8 @@ pub(crate) static KIND: Kind = Kind {
     ..Kind::new("file", CONDUCT, FIELDS, build)
 };
 
+/// A file only writes data, and removing it is destructive. A failed download is retried more
+/// slowly than a local failure.
 const CONDUCT: Conduct = Conduct {
     power: Power::Content,
     retries: |fields| Some(if fields.contains_key("url") { Pace::Slow } else { Pace::Quick }),
@@ -103,7 +106,7 @@ const PATH_FIELDS: &[&str] = &["path", "dirname", "basename"];
 const INPUT_FIELDS: &[&str] = &["source", "fragments", "template"];
 
 fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {
-    let (path, wanted) = fields::wanted(id, fields)?;
+    let (path, wanted) = fields::parse_wanted(id, fields)?;
     Ok(Arc::new(File { path: path.into(), wanted }))
 }
 
@@ -124,7 +127,8 @@ impl Resource for File {
         Box::pin(self.run_on_own_thread(cx)).await
     }
 
-    /// A download or a large tree can take long, so it stays out of the pool that all files share.
+    /// Most files do blocking I/O in a thread pool that they all share. A download or the
+    /// permissions of a large tree can take long, so those runs get their own thread instead.
     fn blocks(&self) -> bool {
         !matches!(self.wanted.body, Body::Download(_) | Body::TreePermissions(_))
     }
@@ -141,7 +145,8 @@ impl Resource for File {
                 let mut watches = vec![watch_path(managed), watch_path(source.as_path().into())];
                 // The watch of a link does not report changes of its target.
                 if source.is_symlink() {
-                    for target in led_to(source) {
+                    let link_targets = led_to(source);
+                    for target in link_targets {
                         watches.push(watch_path(target.into()));
                     }
                 }
@@ -170,16 +175,16 @@ impl Resource for File {
     }
 
     fn writes_at(&self) -> Option<PathBuf> {
-        // While its mount is missing, a mount point may be created, but not filled. So a copied
-        // directory reports a path below its own.
+        // The agent may create the directory of an unmounted mount point, but must not write into
+        // it. A copied directory does write into it, so it reports a path below its own.
         if self.copies_directory() {
             return Some(self.path.join("*"));
         }
         Some(self.path.to_path_buf())
     }
 
-    /// Orders the file relative to its owner and group. A list of package sources also names the
-    /// signing keys that it needs.
+    /// Orders the file relative to its owner and group. A list of package repositories, such as
+    /// apt's `sources.list`, also reports its signing keys, so that packages wait for those.
     fn relations(&self) -> Option<Relations> {
         let Wanted { owner, group, state, .. } = &self.wanted;
         let accounts = Relations::of_accounts(owner.as_deref(), group.as_deref());
@@ -188,7 +193,8 @@ impl Resource for File {
             return Some(Relations { absent: true, ..accounts.unwrap_or_default() });
         }
         if keys::is_source_list(&self.path) {
-            let package_keys = keys::named_in(&String::from_utf8_lossy(&self.known_content()));
+            let package_keys =
+                keys::named_in(&String::from_utf8_lossy(&self.read_wanted_content()));
             return Some(Relations { package_keys, ..accounts.unwrap_or_default() });
         }
         accounts
@@ -216,7 +222,7 @@ impl File {
     }
 
     /// Returns the declared content, or that of the local files from which it comes.
-    fn known_content(&self) -> Vec<u8> {
+    fn read_wanted_content(&self) -> Vec<u8> {
         let mut sources = match &self.wanted.body {
             Body::Content(content) => return content.bytes().to_vec(),
             Body::Tree { source, .. } => Vec::from_iter(source.clone()),
@@ -239,23 +245,26 @@ impl File {
 }
 
 /// Manages a path on behalf of a resource of another kind, as a `file` with these fields would.
-/// This blocks.
-pub(super) fn run_for(path: &str, fields: &Fields, cx: &Context) -> Result<Outcome, String> {
+/// Does blocking I/O.
+pub(super) fn run_as_file(path: &str, fields: &Fields, cx: &Context) -> Result<Outcome, String> {
     let id = ResourceId::new(KIND.name, path);
-    let (path, wanted) = fields::wanted(&id, fields).map_err(|errors| {
+    let (path, wanted) = fields::parse_wanted(&id, fields).map_err(|errors| {
         let messages: Vec<_> = errors.into_iter().map(|error| error.message).collect();
         messages.join("; ")
     })?;
 
+    // The default `mover` does not hide this write's rename from the caller's watches.
     let cx = Context { mover: MoveAnnouncer::default(), ..cx.clone() };
     let outcome = effects::run(&path, &wanted, &cx)?;
     if matches!(outcome, Outcome::Changed(_)) {
+        // Include the path in the next sync to disk.
         CHANGES.places().add_entry(&path);
     }
     Ok(outcome)
 }
 
-/// Whether `once` keeps a new value of this field from an existing file or account.
+/// Whether `once: true` makes this field apply only at creation. A new `content`, for example, then
+/// does not change an existing file, nor a new `password` an existing account.
 pub fn is_kept_by_once(fields: &Fields, field: &str) -> bool {
     let initial_fields =
         ["content", "source", "template", "fragments", "url", "sha256", "password"];
@@ -272,15 +281,18 @@ fn input_fields(fields: &Fields) -> &'static [&'static str] {
 /// empty.
 fn fields_for_removal(fields: &Fields) -> Option<Fields> {
     // If the file is validated together with others, so is its removal.
-    let is_in_set = validate::set_of(fields).is_some();
+    let is_validated_with_others = validate::set_of(fields).is_some();
 
     let mut removal = fields.clone();
-    removal.retain(|name, _| PATH_FIELDS.contains(&name) || (is_in_set && name == VALIDATE));
+    removal.retain(|name, _| {
+        PATH_FIELDS.contains(&name) || (is_validated_with_others && name == VALIDATE)
+    });
     removal.insert("state", Value::Str("absent".to_owned()));
     Some(removal)
 }
 
-/// Blames another writer for repeated changes, unless those can be normal for this resource.
+/// Names another program as the likely cause of repeated changes. They can be normal, though, if
+/// the resource copies an input file or sets the permissions of a whole tree.
 fn flapping_cause(fields: &Fields) -> Option<&'static str> {
     let follows_input = INPUT_FIELDS.iter().any(|field| fields.contains_key(field));
     if follows_input || fields::sets_tree_permissions(fields) {

@@ -8,7 +8,7 @@ pub(super) enum Observed {
     Missing,
     /// The path and its parent directory are both missing. The resource is configured to create
     /// missing parent directories.
-    Orphan,
+    ParentMissing,
     /// A regular file. `same` is true if the file has the wanted content, or if the resource
     /// declares no content.
     File {

@@ -2,7 +2,7 @@
 //!
 //! This file does no I/O. `effects` observes the path, calls [`plan`], and performs the actions
 //! unless the run is a dry run. The *form* of a resource says whether it wants a file, a link or a
-//! directory.
+//! directory. `Form::AnyFile` is a file whose content is not managed.
 //!
 //! Three changes could destroy unmanaged data, so they need `force` or `recurse`: replacing a
 //! directory with a file, replacing a file with a directory, and removing a directory that is not
@@ -32,11 +32,11 @@ pub(super) fn plan(
 
     let planner = Planner { wanted, permissions };
     match *observed {
-        Observed::Missing | Observed::Orphan if !wanted.creates_if_missing() => {
-            Err(Problem::NothingCreates)
+        Observed::Missing | Observed::ParentMissing if !wanted.creates_if_missing() => {
+            Err(Problem::MissingAndNotCreated)
         }
         Observed::Missing => Ok(vec![planner.create()]),
-        Observed::Orphan => Ok(vec![Action::MakeParents, planner.create()]),
+        Observed::ParentMissing => Ok(vec![Action::MakeParents, planner.create()]),
         Observed::File { attributes, same } => planner.plan_for_file(attributes, same),
         Observed::Link { attributes, same } => planner.plan_for_link(attributes, same),
         Observed::Directory { attributes, empty } => planner.plan_for_directory(attributes, empty),
@@ -47,11 +47,11 @@ pub(super) fn plan(
 /// Plans `state: absent`.
 fn plan_removal(observed: &Observed, wanted: &Wanted) -> Result<Vec<Action>, Problem> {
     match observed {
-        Observed::Missing | Observed::Orphan => Ok(Vec::new()),
+        Observed::Missing | Observed::ParentMissing => Ok(Vec::new()),
         Observed::Directory { empty: true, .. } => Ok(vec![Action::RemoveDirectory]),
         Observed::Directory { .. } if wanted.recurse => Ok(vec![Action::RemoveTree]),
         Observed::Directory { .. } if wanted.directory => Err(Problem::NotEmpty),
-        Observed::Directory { .. } => Err(Problem::NotEmptyFile),
+        Observed::Directory { .. } => Err(Problem::NotEmptyWithoutSlash),
         _ if wanted.directory && !wanted.force => Err(Problem::NotDirectory),
         _ => Ok(vec![Action::RemoveFile]),
     }
@@ -71,6 +71,7 @@ impl Planner<'_> {
     ) -> Result<Vec<Action>, Problem> {
         match self.wanted.form() {
             Form::File if !has_wanted_content => {
+                // The new file keeps the owner, group and mode that the resource does not declare.
                 let permissions = kept(attributes, self.permissions);
                 Ok(vec![Action::Write { permissions, new: false }])
             }
@@ -120,7 +121,7 @@ impl Planner<'_> {
         } else if self.wanted.recurse {
             Ok(vec![Action::RemoveTree, self.create()])
         } else {
-            Err(Problem::FullDirectory)
+            Err(Problem::ReplacesNonEmptyDirectory)
         }
     }
 
@@ -205,7 +206,7 @@ pub(super) enum Action {
     /// Creates an empty file at a path that does not exist yet.
     MakeFile(WantedPermissions),
     /// Writes a file with the wanted content. An existing file is replaced. Its owner and mode are
-    /// kept, unless the resource wants different ones.
+    /// kept, unless the resource wants different ones. `new` is true if the path is free.
     Write {
         permissions: WantedPermissions,
         new: bool,
@@ -238,7 +239,7 @@ impl Action {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(super) enum Problem {
     #[error("does not exist; to create it, add `state: exists`")]
-    NothingCreates,
+    MissingAndNotCreated,
     #[error(
         "is a directory. To manage it, end the path with a slash. To replace it, add `force: \
          true`. A directory with content also needs `recurse: true`"
@@ -262,7 +263,7 @@ pub(super) enum Problem {
         "is a directory that is not empty; to replace it and delete everything in it, also add \
          `recurse: true`"
     )]
-    FullDirectory,
+    ReplacesNonEmptyDirectory,
     #[error(
         "is a directory that is not empty; to remove it and everything in it, add `recurse: true`"
     )]
@@ -271,7 +272,7 @@ pub(super) enum Problem {
         "is a directory that is not empty; to remove it, end the path with a slash and add \
          `recurse: true`"
     )]
-    NotEmptyFile,
+    NotEmptyWithoutSlash,
 }
 
 #[cfg(test)]

@@ -103,7 +103,7 @@ impl Intent<'_> {
         if seen.is_none() && self.new.is_none() {
             return Ok(());
         }
-        let mut notes = recorder.notes(object);
+        let mut notes = recorder.start_notes(object);
         if let Some(entry) = notes.get(&Part::Existence).filter(|entry| entry.owner.has_once())
             && kind::overwrites(&recorder.fields)
         {
@@ -234,7 +234,7 @@ pub fn unrestored_original(entry: &Entry, state_dir: &Path) -> Option<Vec<u8>> {
 /// Records the missing directories above a path, which the run is about to create.
 pub(crate) fn record_parents(parents: &[&Path], recorder: &Recorder) -> Result<(), String> {
     parents.iter().filter_map(|parent| parent.to_str()).try_for_each(|parent| {
-        let mut notes = recorder.notes(parent);
+        let mut notes = recorder.start_notes(parent);
         notes.record_original(KIND, &Part::Existence, false);
         notes.record_new_directory();
         notes.save()

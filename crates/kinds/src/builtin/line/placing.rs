@@ -112,7 +112,7 @@ impl<'a> Placing<'a> {
                 let part = &entry.claim.aspect;
                 if new.is_none() && !entry.written.iter().any(|token| self.wanted.has_token(token))
                 {
-                    notes.set_before(part, Before::There);
+                    notes.set_original(part, Before::There);
                 }
                 notes.set_written(part, vec![own()]);
             }

@@ -158,7 +158,7 @@ impl Repository {
         let fields = Fields::from([("state", Value::Str("absent".to_owned()))]);
         let mut steps = Vec::new();
         for path in self.paths() {
-            if file::run_for(&path, &fields, cx)? != Outcome::Unchanged {
+            if file::run_as_file(&path, &fields, cx)? != Outcome::Unchanged {
                 steps.push(format!("{path} removed"));
             }
         }

@@ -189,6 +189,6 @@ impl Run<'_> {
             ("mode", Value::Str("0644".to_owned())),
             ("parents", Value::Bool(true)),
         ]);
-        Ok(file::run_for(path, &fields, self.cx)? != Outcome::Unchanged)
+        Ok(file::run_as_file(path, &fields, self.cx)? != Outcome::Unchanged)
     }
 }

@@ -130,7 +130,7 @@ pub(crate) fn content_part(
             .zip(path.to_str())
             .filter(|_| (cx.apply || new.is_none()) && can_exist())
         {
-            let mut notes = recorder.notes(object);
+            let mut notes = recorder.start_notes(object);
             notes.record_original("file", &Part::Existence, old.is_some());
             let bytes = old.unwrap_or_default();
             if new.is_some_and(|new| new.ends_with(b"\n")) && !line_end::missing(bytes).is_empty() {

@@ -278,7 +278,7 @@ impl Resource for Validated {
         match &self.set {
             Some(set) => set.offer(self, cx).await,
             None => run_apart(self.resource.clone(), cx.clone()).await.inspect_err(|_| {
-                cx.recorder.iter().for_each(|recorder| recorder.retract());
+                cx.recorder.iter().for_each(|recorder| recorder.remove_new_entries());
             }),
         }
     }

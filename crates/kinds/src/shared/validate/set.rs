@@ -239,7 +239,7 @@ impl Judge {
         why += &match blocking(move || pending::put_back(&state_dir)).await {
             Ok(PutBack { files, foreign }) => {
                 let recorders = members.iter().filter_map(|(_, it)| it.cx.recorder.as_ref());
-                recorders.for_each(|recorder| recorder.retract());
+                recorders.for_each(|recorder| recorder.remove_new_entries());
                 let others =
                     if foreign.is_empty() { "" } else { ", although others had just edited one" };
                 foreign

@@ -1,6 +1,6 @@
 //! Table-driven tests of the changes that are planned for one path.
 
-use Observed::{Directory, File, Missing, Orphan, Special};
+use Observed::{Directory, File, Missing, ParentMissing, Special};
 use State::{Absent, Exists, Undefined};
 
 use super::*;
@@ -60,8 +60,8 @@ fn missing_file_is_made_only_on_request() {
             wanted(true, Exists, None, Some(0o755)),
             Ok(Action::MakeDirectory(WantedPermissions { ids: NO_IDS, mode: Some(0o755) })),
         ),
-        (wanted(false, Undefined, None, Some(0o600)), Err(Problem::NothingCreates)),
-        (wanted(true, Undefined, None, None), Err(Problem::NothingCreates)),
+        (wanted(false, Undefined, None, Some(0o600)), Err(Problem::MissingAndNotCreated)),
+        (wanted(true, Undefined, None, None), Err(Problem::MissingAndNotCreated)),
     ];
     for (wanted, expected) in cases {
         assert_eq!(
@@ -86,7 +86,7 @@ fn entries_with_possible_data_are_kept() {
         (LINK, &directory, Problem::LinkNotDirectory),
         (LINK, &bare, Problem::IsLink),
         (Special, &file, Problem::IsSpecial),
-        (FULL, &gone, Problem::NotEmptyFile),
+        (FULL, &gone, Problem::NotEmptyWithoutSlash),
         (FULL, &gone_directory, Problem::NotEmpty),
         (FILE, &gone_directory, Problem::NotDirectory),
     ];
@@ -189,7 +189,11 @@ fn force_replaces_another_type_only_if_something_is_made() {
     }
     let nothing = forced(wanted(false, Undefined, None, None));
     assert_eq!(plan(&FULL, &nothing, NO_IDS), Err(Problem::IsDirectory));
-    assert_eq!(plan(&FULL, &file, NO_IDS), Err(Problem::FullDirectory), "`recurse` is required");
+    assert_eq!(
+        plan(&FULL, &file, NO_IDS),
+        Err(Problem::ReplacesNonEmptyDirectory),
+        "`recurse` is required"
+    );
     assert_eq!(plan(&LINK, &bare, NO_IDS), Err(Problem::IsLink), "`exists` sets no file type");
 }
 
@@ -222,10 +226,10 @@ fn link_is_created_or_replaced_only_if_it_differs() {
 fn missing_parents_are_created_only_for_new_entries() {
     let file = wanted(false, Exists, None, None);
     let make = Action::MakeFile(WantedPermissions::default());
-    assert_eq!(plan(&Orphan, &file, NO_IDS), Ok(vec![Action::MakeParents, make]));
-    assert_eq!(plan(&Orphan, &wanted(true, Absent, None, None), NO_IDS), Ok(vec![]));
+    assert_eq!(plan(&ParentMissing, &file, NO_IDS), Ok(vec![Action::MakeParents, make]));
+    assert_eq!(plan(&ParentMissing, &wanted(true, Absent, None, None), NO_IDS), Ok(vec![]));
     let nothing = wanted(false, Undefined, None, None);
-    assert_eq!(plan(&Orphan, &nothing, NO_IDS), Err(Problem::NothingCreates));
+    assert_eq!(plan(&ParentMissing, &nothing, NO_IDS), Err(Problem::MissingAndNotCreated));
 }
 
 #[test]

@@ -110,7 +110,7 @@ fn key(member: &Member) -> String {
 pub(super) fn record(path: &Path, members: &[Member], job: &FileJob<'_>) -> Result<(), String> {
     let Some((recorder, object)) = job.recorder.zip(path.to_str()) else { return Ok(()) };
     for attribute in Attribute::declared(&recorder.fields) {
-        let mut notes = recorder.notes(object);
+        let mut notes = recorder.start_notes(object);
         notes.record_original("file", &attribute.part(), ());
         notes.save()?;
         let Some(entry) = notes.get(&attribute.part()) else { continue };
