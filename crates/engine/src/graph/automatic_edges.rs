@@ -18,7 +18,7 @@ use quorate_kinds::names::ARCHIVE;
 
 /// Adds the automatic edges. An edge that would create a cycle is skipped. Returns one message for
 /// each skipped edge. The same graph always gets the same edges.
-pub fn add(graph: &mut Graph) -> Vec<String> {
+pub fn add_edges(graph: &mut Graph) -> Vec<String> {
     let managed = managed(graph);
     let mut wanted = wanted(graph, &managed);
     wanted.extend(from_first_contents(graph, &managed));

@@ -4,6 +4,9 @@
 //! resources are exports of other hosts that a collect rule has selected. Each resource becomes a
 //! *vertex*, and the finished graph goes to the scheduler.
 //!
+//! An edge makes one resource run after another. The site *declares* some edges, and the compiler
+//! adds *automatic* ones, for example from a directory to its files.
+//!
 //! A mistake in the program fails the compilation. A mistake in a collected resource does not: that
 //! resource is left out and reported.
 
@@ -66,8 +69,8 @@ fn build_graph(
     compiled.graph.default_locks.clone_from(&program.default_locks);
 
     // Cycles and invalid resources are reported together, so that the user can fix all at once.
-    let stated = stated_edges(program);
-    let mut mistakes = cycle::declared_cycles(&stated);
+    let declared_edges = stated_edges(program);
+    let mut mistakes = cycle::declared_cycles(&declared_edges);
     compiled.graph.vertices = build_local_vertices(kinds, program, &mut mistakes);
     if !mistakes.is_empty() {
         diag::sort(&mut mistakes);
@@ -75,25 +78,30 @@ fn build_graph(
     }
 
     // Collected resources come second, because a local resource with the same name wins.
-    let invalid = add_collected_vertices(kinds, collected, &mut compiled);
+    let invalid_messages = add_collected_vertices(kinds, collected, &mut compiled);
 
     // The declared edges come first, because a later edge is skipped if it would close a cycle.
     let graph = &mut compiled.graph;
-    graph.edges = merge_declared_edges(&stated, &graph.vertices);
-    compiled.notes = automatic_edges::add(graph);
-    written_order::add(graph, program.resources.iter().map(|spec| &spec.id));
+    graph.edges = merge_declared_edges(&declared_edges, &graph.vertices);
+    compiled.notes = automatic_edges::add_edges(graph);
 
-    // Resources with the same `validate` without `%s` form a set, which changes as a whole.
+    // Several edits of one file, such as `line` resources, run in the order of their declaration.
+    written_order::add_edges(graph, program.resources.iter().map(|spec| &spec.id));
+
+    // Files that share a `validate` command without a `%s` placeholder, such as `nginx -t`, form a
+    // *set*. Each set gets a vertex that runs the command once, after all of its files.
     let set_conflicts = sets::add_sets(graph);
-    let mistakes = sets::errors(program, graph, &set_conflicts);
+    let mistakes = sets::conflict_errors(program, graph, &set_conflicts);
 
-    // The edges of packages come last, so that they displace no others.
-    packages::add(graph);
+    // Packages run after their repositories. These edges come last, so that in a cycle they are the
+    // ones to be skipped.
+    packages::add_edges(graph);
 
-    if mistakes.is_empty() { Ok((compiled, invalid)) } else { Err(mistakes) }
+    if mistakes.is_empty() { Ok((compiled, invalid_messages)) } else { Err(mistakes) }
 }
 
-/// Returns the resources of the program that this host applies. It only exports the others (`@@`).
+/// Returns the resources of the program that this host applies. A *hidden* export (`@@`) is only
+/// offered to other hosts, so it is left out.
 fn local_resources(program: &Program) -> impl Iterator<Item = &ResourceSpec> {
     program.resources.iter().filter(|spec| spec.export.as_ref().is_none_or(|export| !export.hidden))
 }
@@ -133,14 +141,14 @@ pub(super) fn local_vertex(
     })
 }
 
-/// Returns the resource without any state from earlier runs. In a new graph, every resource starts
-/// without state. [`Graph::keep`] then replaces each unchanged resource with its instance from the
-/// previous graph. That instance still has its state.
+/// Returns the resource without any state from earlier runs, which a cached instance may have. An
+/// unchanged resource gets its state back later, from [`Graph::keep`].
 fn without_run_state(resource: Arc<dyn Resource>) -> Arc<dyn Resource> {
     resource.fresh().unwrap_or(resource)
 }
 
-/// Why a collected resource is not in the graph, with the message for the user.
+/// Why a collected resource is not in the graph, with the message for the user. Each message starts
+/// with a diagnostic code, such as `XC02`.
 enum LeftOut {
     /// A local resource has the same name, or the kind is unknown.
     Ignored(String),
@@ -157,7 +165,7 @@ fn add_collected_vertices(
 ) -> Vec<String> {
     let mut invalid = Vec::new();
     for resource in collected {
-        // The exports of Puppet go to its own compiler.
+        // Puppet's own compiler collects these, so they get no vertex here.
         if resource.id.kind() == names::PUPPET {
             continue;
         }
@@ -227,7 +235,8 @@ pub(super) fn collected_vertex(
     })
 }
 
-/// Returns the edges listed under `edges`, plus an edge from sender to receiver for each `recv`.
+/// Returns the declared edges: those listed under `edges`, and one for each field that receives its
+/// value from another resource (`recv`), so that the sender runs first.
 pub fn stated_edges(program: &Program) -> Vec<EdgeSpec> {
     let mut edges = program.edges.to_vec();
     for receiver in local_resources(program) {
@@ -245,14 +254,14 @@ pub fn stated_edges(program: &Program) -> Vec<EdgeSpec> {
     edges
 }
 
-/// Turns the stated edges into those of the graph, which has at most one edge for each pair of
+/// Turns the declared edges into those of the graph, which has at most one edge for each pair of
 /// resources. A merged edge notifies if any of its duplicates does, and takes the first name.
 fn merge_declared_edges(
-    stated: &[EdgeSpec],
+    declared: &[EdgeSpec],
     vertices: &BTreeMap<ResourceId, Arc<Vertex>>,
 ) -> BTreeMap<(ResourceId, ResourceId), Edge> {
     let mut edges = BTreeMap::new();
-    for spec in stated {
+    for spec in declared {
         // An edge may name a resource that has not been collected yet.
         if !vertices.contains_key(&spec.from) || !vertices.contains_key(&spec.to) {
             continue;
@@ -263,7 +272,8 @@ fn merge_declared_edges(
             origin: EdgeOrigin::Declared,
             name: None,
         });
-        // A probe checks again after each change of a predecessor, even without `notify`.
+        // A `probe` (a health check) runs again after each change of a predecessor, so every edge
+        // to a probe notifies.
         edge.notify |= spec.notify || spec.to.kind() == names::PROBE;
         if edge.name.is_none() {
             edge.name.clone_from(&spec.name);

@@ -37,7 +37,7 @@ pub use rank::ranks;
 pub use rules::{RuleOrder, RulePlace, RuleWait, Successors};
 pub(crate) use sets::add_sets;
 
-pub use self::automatic_edges::add as add_automatic_edges;
+pub use self::automatic_edges::add_edges as add_automatic_edges;
 
 /// Resources and the dependencies between them. The edges refer only to existing vertices, and form
 /// no cycle.

@@ -38,7 +38,7 @@ pub(super) fn is_package_file(vertex: &Vertex) -> bool {
 }
 
 /// Call this last, so that these edges displace no other.
-pub(super) fn add(graph: &mut Graph) {
+pub(super) fn add_edges(graph: &mut Graph) {
     let mut edges = edges_to_package_files(graph);
     add_unless_cyclic(graph, edges.clone(), false);
 

@@ -51,7 +51,7 @@ pub(crate) fn add_sets(graph: &mut Graph) -> Vec<(ResourceId, ResourceId)> {
 }
 
 /// The errors for the result of [`add_sets`]. Collected resources cause none.
-pub(super) fn errors(
+pub(super) fn conflict_errors(
     program: &Program,
     graph: &Graph,
     between: &[(ResourceId, ResourceId)],

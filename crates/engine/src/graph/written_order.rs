@@ -32,7 +32,7 @@ fn is_edit(id: &ResourceId) -> bool {
 }
 
 /// Adds the edges. `written` has the resources in the order of their declarations.
-pub(super) fn add<'p>(graph: &mut Graph, written: impl Iterator<Item = &'p ResourceId>) {
+pub(super) fn add_edges<'p>(graph: &mut Graph, written: impl Iterator<Item = &'p ResourceId>) {
     let mut edits = Vec::new();
     let mut seen = HashSet::new();
     for id in written.filter(|id| is_edit(id) && seen.insert(*id)) {

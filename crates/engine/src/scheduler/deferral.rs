@@ -21,21 +21,22 @@ impl Engine {
         slot.phase = Phase::Idle;
         slot.pending_change |= ended.pending_change;
         slot.routine_check = false;
-        slot.retries.is_default_run = false;
-        slot.deferred_reasons = ended.covered_reasons;
+        slot.retries.is_default_retry = false;
+        slot.deferred_triggers = ended.handled_triggers;
         self.mark_for_update(at);
         true
     }
 
     /// Whether the resource waits for [`Engine::run_again`].
     pub fn is_deferred(&self, id: &ResourceId) -> bool {
-        self.slot_of(id).is_some_and(|at| self.slots[at].deferred_reasons >= self.slots[at].reasons)
+        self.slot_of(id)
+            .is_some_and(|at| self.slots[at].deferred_triggers >= self.slots[at].triggers)
     }
 
     /// Lets a deferred resource run with the next step. Returns whether it was deferred.
     pub fn admit(&mut self, id: &ResourceId) -> bool {
         let Some(at) = self.slot_of(id).filter(|_| self.is_deferred(id)) else { return false };
-        self.slots[at].deferred_reasons = 0;
+        self.slots[at].deferred_triggers = 0;
         self.mark_for_update(at);
         true
     }

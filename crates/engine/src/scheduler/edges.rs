@@ -9,7 +9,7 @@ impl Engine {
     ///
     /// Returns the edges that only keep the edits of a file in their written order, as pairs of
     /// slots. They are no dependencies, so they count only for the ranks.
-    pub(super) fn link_slots(&mut self, graph: &Graph) -> Vec<(usize, usize)> {
+    pub(super) fn rebuild_edges(&mut self, graph: &Graph) -> Vec<(usize, usize)> {
         for slot in &mut self.slots {
             slot.unlink();
         }

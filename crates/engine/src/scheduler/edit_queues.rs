@@ -75,7 +75,7 @@ impl EditQueues {
 
 impl Engine {
     /// Builds the queues for a new graph. Ranks follow all edges, so no queue contradicts an edge.
-    pub(super) fn seat_edits(&mut self) {
+    pub(super) fn rebuild_edit_queues(&mut self) {
         let mut files: BTreeMap<String, Vec<usize>> = BTreeMap::new();
         for (at, slot) in self.slots.iter_mut().enumerate() {
             if std::mem::take(&mut slot.awaits_edit) {
@@ -101,7 +101,7 @@ impl Engine {
 
     /// The edits that get an event together with this one. Their own events arrive in any order,
     /// which must not decide the order in which a file gets its lines back.
-    pub(super) fn edits_woken_with(&self, at: usize) -> Vec<usize> {
+    pub(super) fn edits_to_wake_with(&self, at: usize) -> Vec<usize> {
         let Some(seat) = self.edits.seats.get(&at) else { return Vec::new() };
         let queue = &self.edits.queues[seat.queue];
         if !queue.running.is_empty() || queue.pending.contains(&seat.place) {
@@ -127,7 +127,7 @@ impl Engine {
             queue.running.insert(seat.place);
         } else if slot.state == State::Pending
             && !slot.awaits_rule
-            && (slot.is_dirty() || !slot.awaits_token)
+            && (slot.is_dirty() || !slot.has_delayed_event)
         {
             queue.pending.insert(seat.place);
         }

@@ -9,7 +9,7 @@ impl Engine {
     /// Compares the running graph with a new graph, and finds the vertices to replace. Returns
     /// their indexes in `self.slots`. Returns `None` if replacing single vertices is not enough,
     /// for example because the edges differ.
-    pub(super) fn changed_slots(&self, new: &Graph) -> Option<Vec<usize>> {
+    pub(super) fn slots_to_replace_in_place(&self, new: &Graph) -> Option<Vec<usize>> {
         let old = self.graph.as_ref()?;
         let alike = old.name == new.name && old.vertices.len() == new.vertices.len();
         if !alike || old.edges != new.edges {
@@ -30,7 +30,7 @@ impl Engine {
                 changed.push(at);
             }
         }
-        if !changed.is_empty() && self.tally.of(State::Failed) > 0 {
+        if !changed.is_empty() && self.tally.count(State::Failed) > 0 {
             let restarts = |slot: &VertexState| slot.meta().rewatch && slot.state == State::Failed;
             changed.extend((0..self.slots.len()).filter(|at| restarts(&self.slots[*at])));
             changed.sort_unstable();
@@ -58,7 +58,7 @@ impl Engine {
         let id = VertexId { resource, graph_number: self.graph_number };
         let mut old = std::mem::replace(&mut self.slots[at], VertexState::new(id, vertex, now));
         self.commands.push(Command::Unwatch(old.id.clone()));
-        self.keep_removed_run(&old);
+        self.remember_removed_run(&old);
         self.ready.remove(&at);
         if let Some(ticket) = old.ticket {
             self.locks.leave(ticket, at, &old.meta().sema);
@@ -69,7 +69,7 @@ impl Engine {
         self.tally.shift(old.state, State::Pending);
         let slot = &mut self.slots[at];
         slot.awaits_old_run = self.removed_runs.contains_key(&slot.id.resource);
-        slot.inherit(&old);
+        slot.inherit_unfinished_work(&old);
         slot.take_edges(old);
     }
 }

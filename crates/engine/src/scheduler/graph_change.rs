@@ -3,6 +3,9 @@
 //! A vertex that is unchanged in the new graph is *kept*, with its state and its current run. Any
 //! other vertex is *retired*: its watch is removed, but a run that is under way may finish. New
 //! vertices start by asking the agent for a watch.
+//!
+//! A *slot* holds the state of one vertex. Its *rank* is its position in a topological order. A
+//! *refresh* is a run that a changed predecessor triggers through a `notify` edge.
 
 use std::sync::Arc;
 
@@ -22,7 +25,7 @@ struct OldSlots {
 }
 
 /// A change by a vertex that leaves the graph before it has notified its successors.
-struct UnannouncedChange {
+struct UnnotifiedChange {
     resource: ResourceId,
     /// The resources that must still be refreshed.
     targets: Vec<ResourceId>,
@@ -35,9 +38,11 @@ impl Engine {
             return;
         }
         self.graph_number += 1;
+
+        // The end of the step must work out again which vertices wait for a collect rule.
         self.rules.is_outdated = true;
 
-        match self.changed_slots(&graph) {
+        match self.slots_to_replace_in_place(&graph) {
             Some(changed) => self.amend_graph(now, graph, changed),
             None => self.rebuild_graph(now, graph),
         }
@@ -46,13 +51,14 @@ impl Engine {
     /// The fast path, for a graph with the same resources and edges as the running one. It replaces
     /// only the `changed` slots.
     fn amend_graph(&mut self, now: Timestamp, graph: Arc<Graph>, changed: Vec<usize>) {
+        // Resources that edit the same file, such as `line`, run through one queue for each file.
         let had_edits = self.any_slot_edits_a_file(&changed);
         self.replace_changed_slots(now, &graph, &changed);
         if had_edits || self.any_slot_edits_a_file(&changed) {
-            self.seat_edits();
+            self.rebuild_edit_queues();
         }
 
-        self.assign_lock_places(&graph);
+        self.assign_lock_queue_positions(&graph);
         self.graph = Some(graph);
         self.newest_slots = changed;
     }
@@ -61,23 +67,24 @@ impl Engine {
     fn rebuild_graph(&mut self, now: Timestamp, graph: Arc<Graph>) {
         // Retire first, so that a new vertex can see that it must wait for an old run.
         let old_slots = self.take_old_slots(&graph);
-        let unannounced_changes = self.retire_slots(&old_slots.retired, &graph);
+        let unnotified_changes = self.retire_slots(&old_slots.retired, &graph);
         self.build_slots(now, &graph, old_slots);
 
-        // The new edges decide which pending refreshes are still valid.
-        let written_order = self.link_slots(&graph);
+        // The new edges decide which pending refreshes are still valid, including those that were
+        // inherited from before a restart of the agent.
+        let edges_between_edits = self.rebuild_edges(&graph);
         self.discard_obsolete_refreshes();
         self.deliver_inherited_refreshes();
 
         // The queues depend on the ranks.
-        self.rank_slots(&written_order);
-        self.assign_lock_places(&graph);
+        self.rank_slots(&edges_between_edits);
+        self.assign_lock_queue_positions(&graph);
         self.graph = Some(graph);
         self.reset_queues_and_counters();
-        self.seat_edits();
+        self.rebuild_edit_queues();
 
-        for change in unannounced_changes {
-            self.refresh_all(&change.resource, &change.targets);
+        for change in unnotified_changes {
+            self.send_refreshes(&change.resource, &change.targets);
         }
     }
 
@@ -88,7 +95,7 @@ impl Engine {
             return OldSlots { kept: slots, retired: Vec::new() };
         };
 
-        // A failed vertex with `meta.rewatch` starts afresh whenever any part of the graph changes.
+        // With `meta.rewatch`, a failed vertex is replaced whenever any part of the graph changes.
         // The graphs are compared only if there is such a vertex.
         let wants_rewatch =
             |slot: &VertexState| slot.vertex.meta.rewatch && slot.state == State::Failed;
@@ -96,9 +103,10 @@ impl Engine {
 
         let (kept, retired) = slots.into_iter().partition(|slot| {
             let Some(new_vertex) = new_graph.vertices.get(&slot.id.resource) else { return false };
+            // `runs_as` ignores the fields that only control a rolling restart.
             let is_unchanged = *new_vertex == slot.vertex || new_vertex.runs_as(&slot.vertex);
-            let starts_afresh = must_rewatch && wants_rewatch(slot);
-            is_unchanged && !starts_afresh
+            let is_rewatched = must_rewatch && wants_rewatch(slot);
+            is_unchanged && !is_rewatched
         });
         OldSlots { kept, retired }
     }
@@ -108,25 +116,25 @@ impl Engine {
         &mut self,
         retired: &[VertexState],
         new_graph: &Graph,
-    ) -> Vec<UnannouncedChange> {
-        let mut unannounced_changes = Vec::new();
+    ) -> Vec<UnnotifiedChange> {
+        let mut unnotified_changes = Vec::new();
         for slot in retired {
             // A replaced vertex passes its pending change on to its new version instead.
             let resource = &slot.id.resource;
             if slot.has_pending_change() && !new_graph.vertices.contains_key(resource) {
-                let targets = self.lasting_targets(slot);
-                unannounced_changes.push(UnannouncedChange { resource: resource.clone(), targets });
+                let targets = self.refresh_targets_after_removal(slot);
+                unnotified_changes.push(UnnotifiedChange { resource: resource.clone(), targets });
             }
 
             self.commands.push(Command::Unwatch(slot.id.clone()));
-            self.keep_removed_run(slot);
+            self.remember_removed_run(slot);
         }
-        unannounced_changes
+        unnotified_changes
     }
 
     /// Remembers the run of a retired vertex, if it has one. The run keeps its locks and its
     /// deadline.
-    pub(super) fn keep_removed_run(&mut self, slot: &VertexState) {
+    pub(super) fn remember_removed_run(&mut self, slot: &VertexState) {
         let Phase::Running(run) = &slot.phase else { return };
         let resource = &slot.id.resource;
 
@@ -142,7 +150,7 @@ impl Engine {
             since: slot.since,
             deadline,
             cancelled: run.cancelled,
-            notifies: self.lasting_targets(slot),
+            notifies: self.refresh_targets_after_removal(slot),
         };
         self.removed_runs.insert(resource.clone(), removed);
     }
@@ -169,7 +177,7 @@ impl Engine {
             slot.awaits_old_run = self.removed_runs.contains_key(id);
             while let Some(old_slot) = retired.next_if(|old_slot| old_slot.id.resource <= *id) {
                 if old_slot.id.resource == *id {
-                    slot.inherit(&old_slot);
+                    slot.inherit_unfinished_work(&old_slot);
                 }
             }
 
@@ -183,11 +191,13 @@ impl Engine {
         indexes.iter().any(|index| self.slots[*index].vertex.edited_file().is_some())
     }
 
-    /// Gives the vertices of Puppet's catalog their fixed places in the queue of their lock.
-    fn assign_lock_places(&mut self, graph: &Graph) {
-        for (place, id) in (0..).zip(graph.ordered()) {
+    /// The resources of a Puppet catalog share a lock, and must get it in Puppet's order. This
+    /// gives each of them a fixed position in the queue of that lock.
+    fn assign_lock_queue_positions(&mut self, graph: &Graph) {
+        let catalog_order = graph.ordered();
+        for (position, id) in (0..).zip(catalog_order) {
             let Some(index) = self.slot_of(&id) else { continue };
-            self.slots[index].place = Some(place);
+            self.slots[index].place = Some(position);
             self.mark_for_update(index);
         }
     }
@@ -197,15 +207,15 @@ impl Engine {
     fn reset_queues_and_counters(&mut self) {
         self.tally = Tally::default();
         for slot in &mut self.slots {
-            self.tally.enter(slot.state);
+            self.tally.add(slot.state);
             slot.timer = None;
             slot.counted_as_retry = false;
             slot.counted_as_check = false;
         }
 
         self.ready.clear();
-        self.locks.forget_queues();
-        self.timers.forget_slots();
+        self.locks.clear_queues();
+        self.timers.clear_slot_timers();
         self.limited_retries = 0;
         self.routine_checks = 0;
 

@@ -91,7 +91,7 @@ impl Locks {
 
     /// Empties all queues. The queues refer to vertices by slot index, and a new graph changes
     /// these indexes.
-    pub(super) fn forget_queues(&mut self) {
+    pub(super) fn clear_queues(&mut self) {
         self.by_semaphore.retain(|_, lock| {
             lock.queue.clear();
             lock.held > 0

@@ -8,7 +8,9 @@
 //!
 //! A *vertex* is one resource in the graph, and its *slot* holds its state. A *refresh* is a run
 //! that a change of a predecessor has triggered. A *routine check*, such as a poll, is a run that
-//! should find nothing to change, so it does not delay convergence.
+//! should find nothing to change, so it does not delay convergence. A *collect rule* adds
+//! resources that other hosts export, and an *edit* is a resource that changes a part of a file,
+//! such as one line.
 
 pub mod brake;
 mod convergence;
@@ -62,9 +64,9 @@ enum Mode {
     Active,
     /// The engine starts no new run until it is resumed.
     Paused,
-    /// The engine is shutting down and starts no new run. The flag `hurried` means that the
+    /// The engine is shutting down and starts no new run. The flag `runs_cancelled` means that the
     /// remaining runs were cancelled.
-    Stopping { hurried: bool },
+    Stopping { runs_cancelled: bool },
     /// The engine has reported that it stopped.
     Stopped,
 }
@@ -77,7 +79,7 @@ pub struct Engine {
     /// One slot per vertex, holding its state. The slots are sorted by resource id.
     slots: Vec<VertexState>,
     /// The slot that the last lookup found. Most lookups ask for the same slot or the next one.
-    last_found: usize,
+    last_found_slot: usize,
     /// The vertices that can start a run, each given by its index in `slots`. They stay in this set
     /// while the engine is paused.
     ready: BTreeSet<usize>,
@@ -87,16 +89,18 @@ pub struct Engine {
     /// The unfinished runs of removed vertices. The key is the resource. A new vertex for the same
     /// resource waits for the old run, so that a resource never has two runs at once.
     removed_runs: BTreeMap<ResourceId, RemovedVertex>,
-    /// The semaphores of `meta.sema`, and the vertices that wait for them.
+    /// The semaphores of `meta.sema`, which limit concurrent runs, and
+    /// the vertices that wait for them.
     locks: Locks,
-    /// Lets the edits of each file run in order.
+    /// One queue for each edited file, so that its edits run in order.
     edits: EditQueues,
     /// Tracks the vertices that wait for the first result of a collect rule.
     rules: RulePlaces,
-    /// The changes that were put back after a failed validation.
+    /// The file changes that were reverted because their `validate` command failed.
     rejections: Rejections,
     /// The slots that the newest graph has added or replaced.
     newest_slots: Vec<usize>,
+    /// The times of polls, retries and timeouts.
     timers: Timers,
     /// Number of vertices in each state.
     tally: Tally,
@@ -110,7 +114,8 @@ pub struct Engine {
     mode: Mode,
     /// True if all expected resources from other hosts have arrived. The engine cannot converge
     /// until this flag is true.
-    complete: bool,
+    has_all_exports: bool,
+    /// Reports convergence once the engine has been idle for long enough.
     convergence: ConvergenceTimer,
     /// Refreshes that were still pending before the agent restarted. Each pair holds the notifying
     /// resource and the resource to refresh.
@@ -129,7 +134,7 @@ impl Engine {
         Engine {
             graph: None,
             slots: Vec::new(),
-            last_found: 0,
+            last_found_slot: 0,
             ready: BTreeSet::new(),
             marked: BTreeSet::new(),
             removed_runs: BTreeMap::new(),
@@ -144,7 +149,7 @@ impl Engine {
             routine_checks: 0,
             check_found_work: false,
             mode: Mode::Active,
-            complete: true,
+            has_all_exports: true,
             convergence: ConvergenceTimer::new(options.converged_after),
             inherited_refreshes: BTreeSet::new(),
             graph_number: 0,
@@ -159,7 +164,7 @@ impl Engine {
         // Handling an event only marks the affected vertices. Their states are brought up to date
         // afterwards, because all further steps depend on those states.
         self.handle_event(now, event);
-        self.follow_rules();
+        self.update_waits_for_rules();
         self.update_states(now);
         self.start_next_edits();
 
@@ -186,14 +191,14 @@ impl Engine {
             Event::Finished { vertex, run, result, sent } => {
                 self.handle_run_end(now, RunEnd { vertex, run, result, sent });
             }
-            Event::Due => self.due(now),
-            Event::Revive => self.revive(),
+            Event::Due => self.handle_due_timers(now),
+            Event::Revive => self.rerun_failed_vertices(),
             Event::Pause if self.mode == Mode::Active => self.mode = Mode::Paused,
             Event::Resume if self.mode == Mode::Paused => self.mode = Mode::Active,
             Event::Pause | Event::Resume => {}
-            Event::Complete(complete) => self.complete = complete,
-            Event::Stop => self.stop(),
-            Event::Hurry => self.hurry(),
+            Event::Complete(complete) => self.has_all_exports = complete,
+            Event::Stop => self.begin_shutdown(),
+            Event::Hurry => self.stop_and_cancel_runs(),
         }
     }
 
@@ -204,7 +209,7 @@ impl Engine {
             Some(error) => slot.watch = Watch::Broken(error),
             None => {
                 // Run the vertex, since its resource may have changed while no watch was active.
-                slot.add_reason();
+                slot.trigger_run();
                 slot.watch = Watch::Armed;
             }
         }
@@ -213,7 +218,9 @@ impl Engine {
 
     fn handle_watch_event(&mut self, now: Timestamp, vertex: &VertexId) {
         let Some(index) = self.slot_of_vertex(vertex) else { return };
-        for woken in self.edits_woken_with(index).into_iter().chain([index]) {
+
+        // All edits of a file wake together, so that the order of their events does not matter.
+        for woken in self.edits_to_wake_with(index).into_iter().chain([index]) {
             self.slots[woken].handle_event(now);
             self.mark_for_update(woken);
         }
@@ -222,7 +229,7 @@ impl Engine {
     /// Starts a routine check, because another program is writing to the file of this vertex.
     fn handle_foreign_write(&mut self, now: Timestamp, vertex: &VertexId) {
         let Some(index) = self.slot_of_vertex(vertex) else { return };
-        for woken in self.edits_woken_with(index).into_iter().chain([index]) {
+        for woken in self.edits_to_wake_with(index).into_iter().chain([index]) {
             self.slots[woken].start_routine_check(now);
             self.mark_for_update(woken);
         }
@@ -237,7 +244,7 @@ impl Engine {
             self.convergence.restart(now, &mut self.commands);
         }
 
-        let has_whole_graph = self.graph.is_some() && self.complete;
+        let has_whole_graph = self.graph.is_some() && self.has_all_exports;
         let is_idle = has_whole_graph && self.is_quiescent() && self.awaiting_rules() == 0;
         self.convergence.update(now, is_idle, &mut self.commands);
     }
@@ -266,7 +273,7 @@ impl Engine {
     }
 
     fn is_anything_running(&self) -> bool {
-        self.tally.of(State::Running) > 0 || !self.removed_runs.is_empty()
+        self.tally.count(State::Running) > 0 || !self.removed_runs.is_empty()
     }
 
     /// Whether the engine has started a run of this resource. A resource runs only after all its
@@ -286,8 +293,10 @@ impl Engine {
     /// that are blocked or wait for a rule. A scheduled retry counts as work only if the number of
     /// retries is limited.
     pub fn is_quiescent(&self) -> bool {
-        let busy = self.tally.of(State::Pending) + self.tally.of(State::Running);
-        let has_active_work = busy != self.routine_checks + self.awaiting_rules();
+        let pending_or_running =
+            self.tally.count(State::Pending) + self.tally.count(State::Running);
+        let not_counted_as_work = self.routine_checks + self.awaiting_rules();
+        let has_active_work = pending_or_running != not_counted_as_work;
         let has_leftover_work = !self.removed_runs.is_empty() || self.limited_retries > 0;
         !has_active_work && !has_leftover_work
     }

@@ -7,9 +7,9 @@ use super::{RunId, Timestamp};
 pub(super) struct Run {
     pub(super) id: RunId,
     /// How many triggers, such as watch events, the vertex had received when this run started. This
-    /// is a copy of the vertex's counter `reasons`. If more triggers arrive during this run, the
+    /// is a copy of the vertex's counter `triggers`. If more triggers arrive during this run, the
     /// vertex must run again.
-    pub(super) covered_reasons: u64,
+    pub(super) handled_triggers: u64,
     /// True if the resource changed earlier, and the resources that depend on it have not been
     /// notified yet. When a run starts, the engine copies this flag from the vertex, and clears it
     /// on the vertex.

@@ -31,14 +31,14 @@ impl TokenBucket {
     pub(super) fn take(&mut self, now: Timestamp) -> bool {
         let there = self.next() <= now;
         if there {
-            self.take_in_advance(now);
+            self.borrow_token(now);
         }
         there
     }
 
     /// Takes a token even if the bucket is empty. In that case, the wait for the next token grows
     /// by one interval.
-    pub(super) fn take_in_advance(&mut self, now: Timestamp) {
+    pub(super) fn borrow_token(&mut self, now: Timestamp) {
         self.full_at = self.full_at.max(now).after(self.limit.every);
     }
 }
@@ -66,7 +66,7 @@ mod tests {
     fn tokens_taken_in_advance_delay_the_next_one() {
         let mut bucket = TokenBucket::new(Limit { every: Duration::from_secs(5), burst: 1 });
         assert!(bucket.take(at(1_000)));
-        bucket.take_in_advance(at(1_000));
+        bucket.borrow_token(at(1_000));
         assert!(!bucket.take(at(10_999)) && bucket.take(at(11_000)));
     }
 

@@ -56,7 +56,7 @@ impl Engine {
             if let Some(index) = self.slot_of(&to)
                 && self.notifies(&from, index)
             {
-                self.slots[index].refresh(from);
+                self.slots[index].add_refresh(from);
             } else {
                 self.inherited_refreshes.insert((from, to));
             }

@@ -51,14 +51,14 @@ impl Engine {
             Some(members) => members.iter().any(is_of_site),
             None => false,
         });
-        let void = self.void_refreshes(at);
+        let void = self.senders_of_rejected_changes(at);
         let mut real = slot.refreshes.keys().filter(|from| !void.contains(from)).peekable();
         real.peek().is_some() && !(splits_release && real.any(is_of_site))
     }
 
     /// The senders of the refreshes whose changes were put back. The vertex keeps such a refresh
     /// for the moment at which the change is accepted.
-    pub(super) fn void_refreshes(&self, at: usize) -> Vec<ResourceId> {
+    pub(super) fn senders_of_rejected_changes(&self, at: usize) -> Vec<ResourceId> {
         if self.rejections.is_empty() {
             return Vec::new();
         }

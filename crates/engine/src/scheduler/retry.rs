@@ -32,7 +32,7 @@ pub(super) struct Retries {
     /// The number of default retries since the last success.
     pub(super) defaults_used: u8,
     /// Whether a default retry is the only reason for the next, current or last run.
-    pub(super) is_default_run: bool,
+    pub(super) is_default_retry: bool,
 }
 
 impl Engine {
@@ -46,14 +46,14 @@ impl Engine {
     /// Whether the current run of this vertex has no other reason than the end of a pause.
     pub fn is_retry(&mut self, vertex: &VertexId) -> bool {
         let retries = self.slot_of_vertex(vertex).map(|at| self.slots[at].retries);
-        retries.is_some_and(|retries| retries.is_default_run || retries.used > 0)
+        retries.is_some_and(|retries| retries.is_default_retry || retries.used > 0)
     }
 
     /// Whether this vertex owes a refresh that no finished run has tried.
     pub fn has_new_refresh(&mut self, vertex: &VertexId) -> bool {
         let Some(at) = self.slot_of_vertex(vertex) else { return false };
         let slot = &self.slots[at];
-        slot.refreshes.values().any(|event| *event > slot.covered_reasons)
+        slot.refreshes.values().any(|event| *event > slot.handled_triggers)
     }
 }
 

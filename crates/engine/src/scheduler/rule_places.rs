@@ -67,7 +67,7 @@ impl Engine {
     }
 
     /// The resources that a vertex of the running graph refreshes even if it leaves.
-    pub(super) fn lasting_targets(&self, slot: &VertexState) -> Vec<ResourceId> {
+    pub(super) fn refresh_targets_after_removal(&self, slot: &VertexState) -> Vec<ResourceId> {
         match (&self.graph, &slot.vertex.origin) {
             (Some(graph), Origin::Collected { .. }) => graph.notified_by(&slot.id.resource),
             _ => Vec::new(),
@@ -81,16 +81,16 @@ impl Engine {
     }
 
     /// Sends the refreshes of a resource that has left the graph.
-    pub(super) fn refresh_all(&mut self, from: &ResourceId, targets: &[ResourceId]) {
+    pub(super) fn send_refreshes(&mut self, from: &ResourceId, targets: &[ResourceId]) {
         for to in targets {
             let Some(at) = self.slot_of(to) else { continue };
-            self.slots[at].refresh(from.clone());
+            self.slots[at].add_refresh(from.clone());
             self.mark_for_update(at);
         }
     }
 
     /// Brings the vertices up to date after a change of the places or of the graph.
-    pub(super) fn follow_rules(&mut self) {
+    pub(super) fn update_waits_for_rules(&mut self) {
         if !std::mem::take(&mut self.rules.is_outdated) {
             return;
         }
@@ -99,7 +99,7 @@ impl Engine {
                 && self.slot_of(&to).is_some()
                 && self.notified_by_rules(from.kind()).any(|target| *target == to)
             {
-                self.refresh_all(&from, std::slice::from_ref(&to));
+                self.send_refreshes(&from, std::slice::from_ref(&to));
                 self.inherited_refreshes.remove(&(from, to));
             }
         }

@@ -4,9 +4,10 @@
 //! successors, and a failure schedules a retry. [`Engine::step`] then starts whatever has become
 //! ready.
 //!
-//! A *reason* is a trigger for a run, such as a watch event. An *echo* is a watch event that the
-//! resource's own change has caused. A *default retry* is one that the kind asks for when the
-//! resource has no `meta.retry`.
+//! A *trigger* is a cause for a run, such as a watch event. A *refresh* is a trigger that a changed
+//! predecessor sends through a `notify` edge. A *routine check* is a run that should find nothing
+//! to change, such as a poll. An *echo* is a watch event that the resource's own change has caused.
+//! A *default retry* is one that the kind asks for when the resource has no `meta.retry`.
 
 use std::time::Duration;
 
@@ -28,7 +29,7 @@ pub(super) struct RemovedVertex {
     /// already.
     pub(super) deadline: Option<Timestamp>,
     pub(super) cancelled: bool,
-    /// The resources that a change refreshes even if no new vertex takes over.
+    /// The resources to refresh if the run makes a change and no new vertex replaces this one.
     pub(super) notifies: Vec<ResourceId>,
     /// When the run began.
     pub(super) since: Timestamp,
@@ -72,7 +73,9 @@ impl Engine {
 
         self.locks.release(&slot.vertex.meta.sema);
         slot.phase = Phase::Idle;
-        slot.covered_reasons = run.covered_reasons;
+
+        // The run has handled the triggers from before its start. Later ones need another run.
+        slot.handled_triggers = run.handled_triggers;
 
         // This compares with the previous result, so it must come before the new one is stored.
         if slot.routine_check && check_found_work(slot, &run, &end.result) {
@@ -81,11 +84,13 @@ impl Engine {
         slot.routine_check = false;
 
         // Echoes are exempt from the rate limit. But if the run found more work or failed, its
-        // event was no mere echo, and counts against the limit after all.
+        // event was not just an echo, and takes a token from the limit's bucket after all.
         let was_false_echo = run.from_echo && !matches!(end.result, Ok(Outcome::Unchanged));
         if was_false_echo && let Some(bucket) = &mut slot.bucket {
-            bucket.take_in_advance(now);
+            bucket.borrow_token(now);
         }
+
+        // Resources that edit the same file share a queue, which must know of each write.
         if end.made_a_change() {
             self.edits.note_write(index);
         }
@@ -96,6 +101,8 @@ impl Engine {
             Ok(outcome) => self.record_success(now, index, &run, outcome, end.sent),
             Err(error) => self.record_failure(now, index, &run, error),
         }
+
+        // The agent allows a default retry for one result at a time.
         self.slots[index].retries.allowed = None;
         self.mark_for_update(index);
     }
@@ -112,10 +119,11 @@ impl Engine {
 
         let slot = &mut self.slots[index];
         let has_changed = slot.counts_as_change(run, &outcome);
-        let has_recovered = slot.was_troubled;
-        slot.was_troubled = false;
+        let has_recovered = slot.awaits_recovery;
+        slot.awaits_recovery = false;
 
-        // A run that has only checked cannot announce an earlier change, so the next one must.
+        // A dry or postponed run does not notify the successors of an earlier change, so that
+        // change stays pending for the next run.
         if matches!(outcome, Outcome::WouldChange(_) | Outcome::NotYet(_)) {
             slot.pending_change |= run.pending_change;
         }
@@ -126,14 +134,14 @@ impl Engine {
         slot.expects_echo = causes_event && !run.from_echo;
 
         slot.last = Some(Ok(outcome));
-        slot.equal_failures = 0;
+        slot.repeated_failures = 0;
         slot.retries.defaults_used = 0;
-        slot.retries.is_default_run = false;
+        slot.retries.is_default_retry = false;
         if slot.vertex.meta.retryreset {
             slot.retries.used = 0;
         }
-        if slot.awaits_token {
-            slot.trigger_recorded_event(now);
+        if slot.has_delayed_event {
+            slot.trigger_delayed_event(now);
         }
 
         self.deliver_sent_values(index, sent);
@@ -144,40 +152,42 @@ impl Engine {
 
     /// Removes the refreshes that arrived before a successful run started.
     fn clear_handled_refreshes(&mut self, index: usize, run: &Run) {
-        let rejected_senders = self.void_refreshes(index);
+        let rejected_senders = self.senders_of_rejected_changes(index);
         let slot = &mut self.slots[index];
-        slot.refreshes.retain(|_, reason_number| *reason_number > run.covered_reasons);
+        slot.refreshes.retain(|_, trigger_number| *trigger_number > run.handled_triggers);
 
-        // If the sender's change was put back, its refresh is kept until the change is accepted.
+        // If a sender's change was reverted because it failed validation, its refresh stays pending
+        // until the change is accepted.
         for sender in rejected_senders {
-            slot.refresh(sender);
+            slot.add_refresh(sender);
         }
     }
 
     fn record_failure(&mut self, now: Timestamp, index: usize, run: &Run, error: String) {
         let slot = &mut self.slots[index];
-        slot.was_troubled = true;
+        slot.awaits_recovery = true;
         slot.pending_change |= run.pending_change;
         slot.expects_echo = false;
 
-        if !slot.retries.is_default_run {
+        if !slot.retries.is_default_retry {
             let is_repeated = repeats_last_error(slot, &error);
-            slot.equal_failures =
-                if is_repeated { slot.equal_failures.saturating_add(1) } else { 1 };
+            slot.repeated_failures =
+                if is_repeated { slot.repeated_failures.saturating_add(1) } else { 1 };
         }
         slot.last = Some(Err(error));
 
         // Run again if a predecessor changed or recovered during this run, because the cause of the
         // failure may be gone.
         if run.predecessor_changed {
-            slot.add_reason();
+            slot.trigger_run();
         }
-        if slot.awaits_token {
-            slot.trigger_recorded_event(now);
+        if slot.has_delayed_event {
+            slot.trigger_delayed_event(now);
         }
 
-        // A vertex that has another reason to run needs no retry.
-        if !slot.is_dirty() {
+        // A vertex that already has a new trigger needs no retry.
+        let has_new_trigger = slot.is_dirty();
+        if !has_new_trigger {
             slot.retries.schedule_next(&slot.vertex.meta, now);
         } else if slot.poll.is_none() {
             slot.retries.used = 0;
@@ -215,7 +225,7 @@ impl Engine {
                 receive.from == *sender && changed_keys.iter().any(|key| *key == receive.key)
             });
             if gets_new_value {
-                self.slots[successor].add_reason();
+                self.slots[successor].trigger_run();
                 self.mark_for_update(successor);
             }
         }
@@ -232,8 +242,8 @@ impl Engine {
             if has_changed && edge.notify {
                 let sender = self.slots[index].id.resource.clone();
                 let successor = &mut self.slots[edge.to];
-                successor.add_reason();
-                successor.refreshes.insert(sender, successor.reasons);
+                successor.trigger_run();
+                successor.refreshes.insert(sender, successor.triggers);
             } else {
                 retry_if_failed(&mut self.slots[edge.to]);
             }
@@ -263,21 +273,22 @@ impl Engine {
             self.slots[index].awaits_old_run = false;
             self.mark_for_update(index);
         } else if end.made_a_change() {
-            // A collected resource notifies its successors even after it has been withdrawn.
-            self.refresh_all(resource, &removed.notifies);
+            // A resource that was collected from another host notifies its successors even after
+            // that host has withdrawn it.
+            self.send_refreshes(resource, &removed.notifies);
         }
     }
 }
 
 /// Whether a routine check has made a change, timed out, or failed with a new error.
 fn check_found_work(slot: &VertexState, run: &Run, result: &Result<Outcome, String>) -> bool {
-    let is_default_retry = slot.retries.is_default_run;
+    let is_default_retry = slot.retries.is_default_retry;
     if run.timed_out && !is_default_retry {
         return true;
     }
     match result {
         Ok(outcome) => matches!(outcome, Outcome::Changed(_)),
-        // An error may contain a time, and then differs after each retry.
+        // A message that contains a timestamp would otherwise look new after each retry.
         Err(_) if is_default_retry => false,
         Err(error) => !repeats_last_error(slot, error),
     }
@@ -290,10 +301,10 @@ fn repeats_last_error(slot: &VertexState, error: &str) -> bool {
 /// Runs a vertex again if it has failed. For a running vertex, `record_failure` decides later.
 fn retry_if_failed(slot: &mut VertexState) {
     if slot.is_in_default_retry() {
-        slot.add_reason();
+        slot.trigger_run();
     } else if let Phase::Running(run) = &mut slot.phase {
         run.predecessor_changed = true;
     } else if matches!(slot.last, Some(Err(_))) {
-        slot.add_reason();
+        slot.trigger_run();
     }
 }

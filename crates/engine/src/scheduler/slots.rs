@@ -11,7 +11,7 @@ impl Engine {
     /// Returns the index of a resource in `slots`.
     pub(super) fn slot_of(&self, id: &ResourceId) -> Option<usize> {
         // Most events come in the order of the slots, so these two usually save the search.
-        for index in [self.last_found, self.last_found + 1] {
+        for index in [self.last_found_slot, self.last_found_slot + 1] {
             if self.slots.get(index).is_some_and(|slot| slot.id.resource == *id) {
                 return Some(index);
             }
@@ -22,7 +22,7 @@ impl Engine {
     /// Like [`Engine::slot_of`], but remembers the result to speed up the next search.
     pub(super) fn seek_slot(&mut self, id: &ResourceId) -> Option<usize> {
         let index = self.slot_of(id)?;
-        self.last_found = index;
+        self.last_found_slot = index;
         Some(index)
     }
 

@@ -7,7 +7,7 @@ use quorate_base::spec::Retry;
 
 impl Engine {
     /// Handles all timers that are due.
-    pub(super) fn due(&mut self, now: Timestamp) {
+    pub(super) fn handle_due_timers(&mut self, now: Timestamp) {
         self.timers.woken();
         while let Some(at) = self.timers.next_slot(now) {
             self.slots[at].timer = None;
@@ -30,18 +30,18 @@ impl Engine {
                 (run.cancelled, run.timed_out) = (true, true);
                 self.commands.push(Command::Cancel { vertex: slot.id.clone(), run: run.id });
             }
-        } else if slot.awaits_token {
-            slot.trigger_recorded_event(now);
+        } else if slot.has_delayed_event {
+            slot.trigger_delayed_event(now);
         }
         if slot.retries.next.take_if(|at| come(*at)).is_some() {
-            // `add_reason` resets the retry count. A retry must not do that, so restore the count
+            // `trigger_run` resets the retry count. A retry must not do that, so restore the count
             // afterwards.
             let used = slot.retries.used;
-            slot.add_reason();
+            slot.trigger_run();
             slot.retries.used = used;
             if slot.meta().retry == Retry::Unset {
                 slot.retries.defaults_used = slot.retries.defaults_used.saturating_add(1);
-                slot.retries.is_default_run = true;
+                slot.retries.is_default_retry = true;
                 slot.routine_check = true;
             }
         }
@@ -56,27 +56,27 @@ impl Engine {
     }
 
     /// Runs all failed vertices again.
-    pub(super) fn revive(&mut self) {
+    pub(super) fn rerun_failed_vertices(&mut self) {
         for at in 0..self.slots.len() {
             if self.slots[at].shown_state() == State::Failed {
-                self.slots[at].add_reason();
+                self.slots[at].trigger_run();
                 self.mark_for_update(at);
             }
         }
     }
 
-    pub(super) fn stop(&mut self) {
+    pub(super) fn begin_shutdown(&mut self) {
         if matches!(self.mode, Mode::Active | Mode::Paused) {
-            self.mode = Mode::Stopping { hurried: false };
+            self.mode = Mode::Stopping { runs_cancelled: false };
         }
     }
 
-    pub(super) fn hurry(&mut self) {
-        self.stop();
-        if self.mode != (Mode::Stopping { hurried: false }) {
+    pub(super) fn stop_and_cancel_runs(&mut self) {
+        self.begin_shutdown();
+        if self.mode != (Mode::Stopping { runs_cancelled: false }) {
             return;
         }
-        self.mode = Mode::Stopping { hurried: true };
+        self.mode = Mode::Stopping { runs_cancelled: true };
         for (resource, gone) in &mut self.removed_runs {
             if let Some(due) = gone.deadline.take() {
                 self.timers.forget_removed_run(due, resource);

@@ -38,7 +38,7 @@ impl Timers {
 
     /// Removes the timers of all vertices. Timers refer to vertices by slot index, and a new graph
     /// changes these indexes.
-    pub(super) fn forget_slots(&mut self) {
+    pub(super) fn clear_slot_timers(&mut self) {
         self.slots.clear();
     }
 

@@ -70,15 +70,15 @@ pub(super) struct VertexState {
     /// Counts the triggers that this vertex has received, such as watch events and refreshes. A
     /// flag would not be enough: clearing it after a run would lose a trigger that arrived during
     /// the run.
-    pub(super) reasons: u64,
+    pub(super) triggers: u64,
     /// How many triggers this vertex has handled. A run handles all triggers that arrived before
     /// its start. The count is updated when the run ends. The vertex needs a run if
-    /// `covered_reasons` is less than `reasons`, the number of triggers received.
-    pub(super) covered_reasons: u64,
+    /// `handled_triggers` is less than `triggers`, the number of triggers received.
+    pub(super) handled_triggers: u64,
     /// The triggers of a run that was deferred, or 0. They start no further run.
-    pub(super) deferred_reasons: u64,
+    pub(super) deferred_triggers: u64,
     /// The pending refreshes. The key is the resource that sent the refresh. The value is the
-    /// sequence number of the trigger that the refresh belongs to: the counter `reasons`, just
+    /// sequence number of the trigger that the refresh belongs to: the counter `triggers`, just
     /// after it has counted that trigger. A successful run removes only the refreshes that arrived
     /// before the run started. It recognizes these refreshes by their sequence numbers.
     pub(super) refreshes: BTreeMap<ResourceId, u64>,
@@ -89,7 +89,7 @@ pub(super) struct VertexState {
     pub(super) bucket: Option<Box<TokenBucket>>,
     /// Set while the rate limit is delaying an event. If something else triggers a run in the
     /// meantime, that run handles the event too. The flag is then cleared.
-    pub(super) awaits_token: bool,
+    pub(super) has_delayed_event: bool,
     /// Whether the engine expects an echo. When a run changes something, the watch usually reports
     /// that change as an event. This event is called an echo, and is exempt from the rate limit.
     /// The engine expects no echo from a polled resource. The flag also stays false after a run
@@ -119,12 +119,12 @@ pub(super) struct VertexState {
     /// Whether the next successful run counts as a recovery. After a recovery, the engine retries
     /// the failed successors. The flag starts as true. A successful run clears it, and it is set
     /// again when the vertex fails or is blocked.
-    pub(super) was_troubled: bool,
+    pub(super) awaits_recovery: bool,
     pub(super) last: Option<Result<Outcome, String>>,
     /// Whether the host was as the previous version of the resource describes it.
     pub(super) replaces_applied: bool,
     /// Number of consecutive failures with the same error.
-    pub(super) equal_failures: u8,
+    pub(super) repeated_failures: u8,
     pub(super) state: State,
     /// The time when the vertex entered its current `state`.
     pub(super) since: Timestamp,
@@ -163,13 +163,13 @@ impl VertexState {
             awaits_old_run: false,
             awaits_edit: false,
             awaits_rule: false,
-            reasons: 1,
-            covered_reasons: 0,
-            deferred_reasons: 0,
+            triggers: 1,
+            handled_triggers: 0,
+            deferred_triggers: 0,
             refreshes: BTreeMap::new(),
             pending_change: false,
             bucket: vertex.meta.limit.map(|limit| Box::new(TokenBucket::new(limit))),
-            awaits_token: false,
+            has_delayed_event: false,
             expects_echo: false,
             next_from_echo: false,
             poll: vertex.meta.poll.map(|every| now.after(every)),
@@ -180,10 +180,10 @@ impl VertexState {
             routine_check: false,
             counted_as_check: false,
             counted_as_retry: false,
-            was_troubled: true,
+            awaits_recovery: true,
             last: None,
             replaces_applied: false,
-            equal_failures: 0,
+            repeated_failures: 0,
             state: State::Pending,
             since: now,
             rank: 0,
@@ -206,7 +206,7 @@ impl VertexState {
     /// Takes over unfinished work from `old`, the previous version of this vertex. This vertex
     /// inherits any refreshes that `old` has not handled. If `old` made a change but has not
     /// notified its successors yet, this vertex must notify them instead.
-    pub(super) fn inherit(&mut self, old: &VertexState) {
+    pub(super) fn inherit_unfinished_work(&mut self, old: &VertexState) {
         self.refreshes = old.refreshes.keys().map(|from| (from.clone(), 1)).collect();
         self.pending_change = old.has_pending_change();
         self.replaces_applied = match old.last {
@@ -218,51 +218,51 @@ impl VertexState {
 
     /// The resources that have sent a refresh to this vertex since the start of its latest run.
     pub(super) fn unhandled_refreshes(&self) -> impl Iterator<Item = &ResourceId> {
-        let begun = self.reasons_at_latest_run();
+        let begun = self.triggers_at_latest_run();
         self.refreshes.iter().filter(move |(_, event)| **event > begun).map(|(from, _)| from)
     }
 
     /// How many triggers, such as watch events, this vertex had received when its latest run
     /// started.
-    fn reasons_at_latest_run(&self) -> u64 {
+    fn triggers_at_latest_run(&self) -> u64 {
         match &self.phase {
-            Phase::Running(run) => run.covered_reasons,
-            Phase::Idle => self.covered_reasons,
+            Phase::Running(run) => run.handled_triggers,
+            Phase::Idle => self.handled_triggers,
         }
     }
 
     /// Adds a refresh from the resource `from`, which sent it before a restart or has left since.
-    pub(super) fn refresh(&mut self, from: ResourceId) {
-        if self.reasons <= self.reasons_at_latest_run() || self.retries.is_default_run {
-            self.add_reason();
+    pub(super) fn add_refresh(&mut self, from: ResourceId) {
+        if self.triggers <= self.triggers_at_latest_run() || self.retries.is_default_retry {
+            self.trigger_run();
         }
-        self.refreshes.insert(from, self.reasons);
+        self.refreshes.insert(from, self.triggers);
     }
 
     /// Whether at least one run has started.
     pub(super) fn was_run(&self) -> bool {
-        self.covered_reasons > 0 || matches!(self.phase, Phase::Running(_))
+        self.handled_triggers > 0 || matches!(self.phase, Phase::Running(_))
     }
 
     /// Whether a trigger, such as a watch event, is still unhandled. A trigger counts as handled
     /// only when the resulting run has finished.
     pub(super) fn is_dirty(&self) -> bool {
-        self.reasons != self.covered_reasons
+        self.triggers != self.handled_triggers
     }
 
     /// Whether the vertex needs a run. Also true while the rate limit is delaying that run.
     fn wants_to_run(&self) -> bool {
-        self.is_dirty() || self.awaits_token
+        self.is_dirty() || self.has_delayed_event
     }
 
     /// Records a trigger, such as a watch event or a refresh, so that the vertex runs again. The
     /// new run replaces any scheduled retry. If the rate limit has delayed an event, the new run
     /// handles that event too. If the last run failed, the retry count is reset.
-    pub(super) fn add_reason(&mut self) {
-        self.reasons += 1;
-        (self.awaits_token, self.routine_check) = (false, false);
+    pub(super) fn trigger_run(&mut self) {
+        self.triggers += 1;
+        (self.has_delayed_event, self.routine_check) = (false, false);
         self.retries.next = None;
-        self.retries.is_default_run = false;
+        self.retries.is_default_retry = false;
         if matches!(self.last, Some(Err(_))) {
             self.retries.used = 0;
         }
@@ -272,7 +272,7 @@ impl VertexState {
     /// meta parameter `poll` keeps its count, since a poll does not mean that anything has changed.
     fn add_event(&mut self) {
         let used = self.retries.used;
-        self.add_reason();
+        self.trigger_run();
         if self.poll.is_some() {
             self.retries.used = used;
         }
@@ -299,7 +299,9 @@ impl VertexState {
     /// Whether the vertex is expected to fail again, because it has repeatedly failed with the same
     /// error.
     fn keeps_failing(&self) -> bool {
-        self.state == State::Failed && self.equal_failures >= EXPECTED_AFTER && !self.wants_to_run()
+        self.state == State::Failed
+            && self.repeated_failures >= EXPECTED_AFTER
+            && !self.wants_to_run()
     }
 
     /// Whether the current or next run of the vertex is only a routine check. The engine can report
@@ -317,21 +319,22 @@ impl VertexState {
             // This vertex has a rate limit. Postpone the event until the current run ends. The run
             // itself may have caused the event by changing the resource. If the run reports a
             // change, the event can be exempt from the rate limit (see `expects_echo`).
-            Phase::Running(run) => self.awaits_token |= self.reasons == run.covered_reasons,
+            Phase::Running(run) => self.has_delayed_event |= self.triggers == run.handled_triggers,
             Phase::Idle if self.is_dirty() => {}
             Phase::Idle => {
-                self.awaits_token = true;
-                self.trigger_recorded_event(now);
+                self.has_delayed_event = true;
+                self.trigger_delayed_event(now);
             }
         }
     }
 
     /// Triggers a run if an event is waiting and the rate limit now allows a run. The flag
-    /// `awaits_token` marks a waiting event. An event that was probably caused by the previous run
-    /// is exempt from the rate limit (see `expects_echo`).
-    pub(super) fn trigger_recorded_event(&mut self, now: Timestamp) {
+    /// `has_delayed_event` marks a waiting event. An event that was probably caused by the
+    /// previous run is exempt from the rate limit (see `expects_echo`).
+    pub(super) fn trigger_delayed_event(&mut self, now: Timestamp) {
         let (echo, looks) = (std::mem::take(&mut self.expects_echo), self.routine_check);
-        if self.awaits_token && (echo || self.bucket.as_mut().is_none_or(|bucket| bucket.take(now)))
+        if self.has_delayed_event
+            && (echo || self.bucket.as_mut().is_none_or(|bucket| bucket.take(now)))
         {
             self.add_event();
             (self.next_from_echo, self.routine_check) = (echo, looks);
@@ -343,7 +346,7 @@ impl VertexState {
         self.ticket = None;
         self.phase = Phase::Running(Box::new(Run {
             id,
-            covered_reasons: self.reasons,
+            handled_triggers: self.triggers,
             pending_change: std::mem::take(&mut self.pending_change),
             predecessor_changed: false,
             deadline: self.meta().timeout.map(|timeout| now.after(timeout)),
@@ -353,12 +356,14 @@ impl VertexState {
         }));
     }
 
-    /// The earliest time at which this vertex needs attention. There are four possible reasons: a
+    /// The earliest time at which this vertex needs attention. There are four possible triggers: a
     /// run's timeout, the end of a rate-limit delay, a poll, or a retry.
     pub(super) fn next_timer(&self) -> Option<Timestamp> {
         let run = match &self.phase {
             Phase::Running(run) => run.deadline.filter(|_| !run.cancelled),
-            Phase::Idle if self.awaits_token => self.bucket.as_ref().map(|bucket| bucket.next()),
+            Phase::Idle if self.has_delayed_event => {
+                self.bucket.as_ref().map(|bucket| bucket.next())
+            }
             Phase::Idle => None,
         };
         [run, self.poll, self.retries.next].into_iter().flatten().min()
@@ -371,7 +376,7 @@ impl VertexState {
 
     /// Whether a default retry is about to run, or is running.
     pub(super) fn is_in_default_retry(&self) -> bool {
-        self.retries.is_default_run && self.is_routine_check()
+        self.retries.is_default_retry && self.is_routine_check()
     }
 
     /// The state for everybody but the scheduler.
@@ -416,7 +421,7 @@ impl VertexState {
     fn is_due(&self) -> bool {
         matches!(self.phase, Phase::Idle)
             && self.is_dirty()
-            && self.reasons > self.deferred_reasons
+            && self.triggers > self.deferred_triggers
             && !self.awaits_old_run
             && !self.awaits_rule
             && self.unfinished_predecessors == 0
@@ -431,10 +436,10 @@ impl VertexState {
     /// the state with [`Self::derive`].
     pub(super) fn enter(&mut self, state: State, now: Timestamp) {
         self.state = state;
-        if !self.retries.is_default_run {
+        if !self.retries.is_default_retry {
             self.since = now;
         }
-        self.was_troubled |= SuccessorGate::of(state) == SuccessorGate::Blocked;
+        self.awaits_recovery |= SuccessorGate::of(state) == SuccessorGate::Blocked;
     }
 
     /// Whether the resource has changed and its successors have not been notified yet. The flag

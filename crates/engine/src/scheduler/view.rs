@@ -41,11 +41,11 @@ impl SuccessorGate {
 pub(super) struct Tally([usize; STATES.len()]);
 
 impl Tally {
-    pub(super) fn of(self, state: State) -> usize {
+    pub(super) fn count(self, state: State) -> usize {
         self.0[state as usize]
     }
 
-    pub(super) fn enter(&mut self, state: State) {
+    pub(super) fn add(&mut self, state: State) {
         self.0[state as usize] += 1;
     }
 
@@ -286,7 +286,7 @@ impl Engine {
 
     /// Whether more than this many runs are under way, or a resource is about to get its watch.
     pub fn has_more_work_than(&self, runs: usize) -> bool {
-        self.tally.of(State::Running) + self.removed_runs.len() > runs
+        self.tally.count(State::Running) + self.removed_runs.len() > runs
             || self.slots.iter().any(|slot| matches!(slot.watch, Watch::Arming))
     }
 
@@ -296,7 +296,7 @@ impl Engine {
         if is_affected && self.routine_checks > 0 {
             return self.slots.iter().filter(|slot| slot.shown_state() == state).count();
         }
-        self.tally.of(state)
+        self.tally.count(state)
     }
 
     /// Number of vertices that failed or are blocked. A failed vertex still counts while it runs
@@ -306,7 +306,7 @@ impl Engine {
             |slot: &&VertexState| slot.counted_as_check && matches!(slot.last, Some(Err(_)));
         let again =
             if self.routine_checks > 0 { self.slots.iter().filter(again).count() } else { 0 };
-        self.tally.of(State::Failed) + self.tally.of(State::Blocked) + again
+        self.tally.count(State::Failed) + self.tally.count(State::Blocked) + again
     }
 
     /// Counts the vertices by state and lists those that failed or are blocked.
@@ -314,8 +314,8 @@ impl Engine {
         let mut summary = Summary {
             pending: self.count(State::Pending),
             running: self.count(State::Running) + self.removed_runs.len(),
-            ok: self.tally.of(State::Ok),
-            would_change: self.tally.of(State::WouldChange),
+            ok: self.tally.count(State::Ok),
+            would_change: self.tally.count(State::WouldChange),
             ..Summary::default()
         };
         for view in self.vertices() {

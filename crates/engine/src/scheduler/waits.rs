@@ -53,7 +53,7 @@ impl Engine {
             return reason(slot, WaitCause::Order, why, "that has run");
         }
 
-        if !slot.is_dirty() && slot.awaits_token {
+        if !slot.is_dirty() && slot.has_delayed_event {
             let next = slot.bucket.as_ref().map(|bucket| bucket.next().0);
             reason(slot, WaitCause::Limit, "is delayed by its `limit`", "it may run again")
                 .ending_at(next)

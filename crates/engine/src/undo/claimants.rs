@@ -25,7 +25,7 @@ pub(super) fn find_claimant<'a>(
         situation.owners.records(vertex, situation.history.running.is_some()) && !is_recorded(path)
     };
     let has_left = match &cover {
-        Cover::Whole(_) => false,
+        Cover::Direct(_) => false,
         // A resource that has used a path below a link still needs the link. A new resource wants
         // a directory there instead.
         Cover::Below(_) => {
@@ -39,7 +39,7 @@ pub(super) fn find_claimant<'a>(
 }
 
 /// Whether the agent has created a directory where the resource wants none, or the reverse.
-pub(super) fn clashes(
+pub(super) fn has_type_conflict(
     entry: &Entry,
     cover: &Cover<'_>,
     coverage: &Coverage<'_>,
@@ -52,7 +52,7 @@ pub(super) fn clashes(
             situation.site.in_source(source, below)
                 == InSource::Found { is_directory: !has_directory }
         }
-        Cover::Whole(id) => {
+        Cover::Direct(id) => {
             let writes_content =
                 || coverage.has(&Claim::new(&entry.claim.object, Part::Content), id);
             let vertex = &situation.owners.graph.vertices[*id];

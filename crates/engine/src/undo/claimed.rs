@@ -60,7 +60,7 @@ fn is_given_up(entry: &Entry, vertex: &Vertex, history: &History) -> bool {
     // An object that one resource has removed must not come back when a later resource leaves.
     let is_removal_over =
         entry.owner.removes && !kind::removes(&vertex.fields) && !vertex.fields.contains_key(WAITS);
-    let has_left = entry.fate == Fate::Left && !is_taken_up_again(entry, history);
+    let has_left = entry.fate == Fate::Left && !is_resumed_by_rollback(entry, history);
     has_left || is_removal_over
 }
 
@@ -75,7 +75,7 @@ fn must_keep_once(entry: &Entry, vertex: &Vertex, history: &History) -> bool {
 
 /// Whether a rollback has returned to a deploy that had this entry, whose old state the host has
 /// not restored since. A new entry would take the work of the rolled-back deploy for that state.
-pub(super) fn is_taken_up_again(entry: &Entry, history: &History) -> bool {
+pub(super) fn is_resumed_by_rollback(entry: &Entry, history: &History) -> bool {
     let (Some(running), Some(first), Some(last)) =
         (&history.running, &entry.deploy, entry.declared_by)
     else {

@@ -41,21 +41,18 @@ pub struct Coverage<'a> {
 
 /// The resource that claims a part, and why.
 pub(super) enum Cover<'a> {
-    Whole(&'a ResourceId),
+    /// It claims this very part.
+    Direct(&'a ResourceId),
     /// It has a path below the object.
     Below(&'a ResourceId),
     /// It copies the directory `source`, and claims the part if that has the relative path `below`.
-    Copy {
-        id: &'a ResourceId,
-        source: PathBuf,
-        below: PathBuf,
-    },
+    Copy { id: &'a ResourceId, source: PathBuf, below: PathBuf },
 }
 
 impl<'a> Cover<'a> {
     pub(super) fn id(&self) -> &'a ResourceId {
         match self {
-            Cover::Whole(id) | Cover::Below(id) | Cover::Copy { id, .. } => id,
+            Cover::Direct(id) | Cover::Below(id) | Cover::Copy { id, .. } => id,
         }
     }
 }
@@ -137,7 +134,7 @@ impl<'a> Coverage<'a> {
     }
 
     /// A resource that writes into the file or the directory of a claim.
-    pub(super) fn filler(&self, claim: &Claim) -> Option<&'a ResourceId> {
+    pub(super) fn content_writer(&self, claim: &Claim) -> Option<&'a ResourceId> {
         let writers = self.claims.get(&Claim::new(&claim.object, Part::Content));
         let is_present = |id: &&ResourceId| {
             self.resources.get(id).is_none_or(|(fields, _)| !kind::removes(fields))
@@ -149,7 +146,7 @@ impl<'a> Coverage<'a> {
     }
 
     /// A resource that needs the very path of a claim.
-    pub(super) fn keeper(&self, claim: &Claim) -> Option<&'a ResourceId> {
+    pub(super) fn resource_needing_path(&self, claim: &Claim) -> Option<&'a ResourceId> {
         self.paths.get(&claim.object).copied()
     }
 
@@ -227,7 +224,7 @@ impl<'a> Coverage<'a> {
             .or_else(by_whole)
             .or_else(by_catalog)
         {
-            return Some(Cover::Whole(id));
+            return Some(Cover::Direct(id));
         }
         if claim.aspect == Part::Existence
             && let Some((_, id)) = self.below(claim).next()
@@ -274,7 +271,7 @@ impl<'a> Coverage<'a> {
         for claim in kind::find_undo(id.kind())?.claims(id, fields) {
             match self.find(&claim, id, fields)? {
                 _ if claim.aspect.is_frame() => {}
-                Cover::Whole(by) => successor = Some(by),
+                Cover::Direct(by) => successor = Some(by),
                 Cover::Below(_) | Cover::Copy { .. } => return None,
             }
         }

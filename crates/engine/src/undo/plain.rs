@@ -1,9 +1,9 @@
 //! Spares a plan the entries that no deploy has touched.
 //!
-//! An entry is *plain* if its own resource claims it, and a plan leaves it as it is. That depends
-//! neither on the claims of other resources nor on the conditions. So it stays plain until the
-//! entry or its resource changes, or its deploy is rolled back. Only the memory knows which entries
-//! are plain, so a crash costs only time.
+//! An entry is *skippable* if its own resource claims it, and a plan leaves it as it is. That
+//! depends neither on the claims of other resources nor on the conditions. So it stays skippable
+//! until the entry or its resource changes, or its deploy is rolled back. Only the memory knows
+//! which entries are skippable, so a crash costs only time.
 
 use std::collections::{BTreeSet, HashSet};
 use std::hash::BuildHasher;
@@ -18,18 +18,18 @@ use quorate_base::ident::ResourceId;
 use quorate_kinds::kind::{self, Vertex};
 use quorate_kinds::ledger::{Claim, Entry, Fate, Part};
 
-/// The entries that the last plan has found to be plain.
+/// The entries that the last plan has found to be skippable.
 #[derive(Default)]
-pub(super) struct PlainEntries {
+pub(super) struct SkippableEntries {
     owners: Arc<Owners>,
     /// Runs change the entries between two plans, so each is known by the hash of its content.
     hashes: HashSet<u64, QuickHash>,
     hash: QuickHash,
 }
 
-/// Finds the plain entries for one plan.
-pub(super) struct PlainSearch<'a> {
-    found: &'a mut PlainEntries,
+/// Finds the skippable entries for one plan.
+pub(super) struct SkippableSearch<'a> {
+    found: &'a mut SkippableEntries,
     /// The hashes from the last plan. They do not count for the entries of `changed` resources.
     known: HashSet<u64, QuickHash>,
     changed: BTreeSet<ResourceId>,
@@ -38,9 +38,9 @@ pub(super) struct PlainSearch<'a> {
     handovers: Handovers,
 }
 
-impl PlainEntries {
+impl SkippableEntries {
     /// Starts a plan for these owners.
-    pub(super) fn search(&mut self, owners: &Arc<Owners>) -> PlainSearch<'_> {
+    pub(super) fn search(&mut self, owners: &Arc<Owners>) -> SkippableSearch<'_> {
         let mut known = std::mem::take(&mut self.hashes);
         self.hashes.reserve(known.len());
         let changed = owners.changed_since(&self.owners);
@@ -49,7 +49,7 @@ impl PlainEntries {
         }
         self.owners = owners.clone();
 
-        PlainSearch {
+        SkippableSearch {
             found: self,
             known,
             changed: changed.unwrap_or_default(),
@@ -59,8 +59,8 @@ impl PlainEntries {
     }
 }
 
-impl PlainSearch<'_> {
-    pub(super) fn is_plain(&mut self, entry: &Entry, situation: &Situation<'_>) -> bool {
+impl SkippableSearch<'_> {
+    pub(super) fn can_skip(&mut self, entry: &Entry, situation: &Situation<'_>) -> bool {
         if entry.fate != Fate::Managed
             || !entry.sharers.is_empty()
             || situation.history.is_rolled_back(entry.deploy.as_ref())

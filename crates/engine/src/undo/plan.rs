@@ -1,12 +1,15 @@
 //! Compares the ledger with the graph, and plans what becomes of each entry.
 //!
-//! An *entry* records the old state of one part of an object, such as the mode of a file. Its
-//! *fate* says whether a resource still manages the part, or whether the undo is due or held. The
+//! An *entry* records the old state of one *part* of an object, such as the mode of a file. A
+//! resource that manages the part *claims* it. The entry's *fate* says whether the part is still
+//! claimed, or whether its undo is *due*, or *held* until an operator confirms it. The
 //! [`Undoer`](super::Undoer) writes the planned revision to the ledger, and `steps` then turns the
 //! due entries into resources.
 //!
-//! The *basis* is the site, labels and facts that the ledger was last compared with. It tells a
-//! resource that a deploy has removed from one that only a changed label or fact has deselected.
+//! The *basis* is the site, labels and facts that the ledger was last compared with. It shows why a
+//! resource has left the graph: a deploy has removed it, or a changed label or fact has only
+//! *deselected* it on this host. A plan lacks *certainty* if the graph may be incomplete, for
+//! example while exports of other hosts are missing.
 //!
 //! If a deploy drops a resource with `gone: forget`, the host gives up its files for good: if the
 //! resource returns and is removed again, they are not deleted.
@@ -14,10 +17,10 @@
 use std::cell::{LazyCell, OnceCell};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
-use super::claimants::{clashes, find_claimant, releases_content};
-use super::claimed::{Handovers, is_taken_up_again, update_claimed};
+use super::claimants::{find_claimant, has_type_conflict, releases_content};
+use super::claimed::{Handovers, is_resumed_by_rollback, update_claimed};
 use super::coverage::{Cover, Coverage};
-use super::plain::PlainSearch;
+use super::plain::SkippableSearch;
 use super::rollbacks::OlderEntries;
 use super::sharing::{self, OtherSites};
 use super::situation::Situation;
@@ -39,43 +42,48 @@ pub struct Plan {
     pub held: Vec<u64>,
     /// The entries of files at whose path a resource wants a directory, or the reverse.
     pub clashing: BTreeSet<u64>,
-    /// The entries whose old owner or mode would open a file that the site still fills.
+    /// The entries that are not undone because that would expose a private file. For example, the
+    /// old mode 0644 is not restored while another resource still writes to the file.
     pub private: Vec<u64>,
 }
 
-/// Plans the fate of all entries. `stored_basis` is what the ledger was last compared with. `plain`
-/// finds entries that can be skipped, which saves work and changes no result.
+/// Plans the fate of all entries. `stored_basis` is what the ledger was last compared with.
+/// `owners` has the current graph. `skippable` finds the entries that no deploy has touched, which
+/// saves work and changes no result.
 pub(super) fn plan(
     entries: &Entries,
     stored_basis: Option<&Basis>,
     owners: &Owners,
     conditions: &Conditions,
     site: &dyn SiteQueries,
-    plain: Option<PlainSearch<'_>>,
+    skippable: Option<SkippableSearch<'_>>,
 ) -> Plan {
     let site_name = &owners.graph.name;
-    let own_basis = stored_basis.map(|stored| sharing::basis_of(site_name, stored));
-    let mut new_basis = conditions.basis(site_name, own_basis);
-    let old_basis = own_basis.cloned().unwrap_or_else(|| new_basis.clone());
+    let stored_site_basis = stored_basis.map(|stored| sharing::basis_of(site_name, stored));
+    let mut new_basis = conditions.basis(site_name, stored_site_basis);
+    let old_basis = stored_site_basis.cloned().unwrap_or_else(|| new_basis.clone());
     let situation = assess_situation(&old_basis, &new_basis, owners, conditions, site);
 
-    // A plan in which all entries are plain never needs the claims of the whole graph.
+    // A plan that skips all entries never needs the claims of the whole graph.
     let coverage: LazyCoverage<'_> = LazyCell::new(Box::new(|| Coverage::of_graph(&owners.graph)));
 
-    // Several local sites can share the ledger of one machine.
+    // Several sites from local files can share the ledger of one machine, and this site must not
+    // undo the parts that the others manage.
     let other_sites = if conditions.supply == Supply::File {
-        OtherSites::beside(site_name, entries, |entry: &Entry| {
+        OtherSites::find(site_name, entries, |entry: &Entry| {
+            let assume_recorded = |_: &str| true;
             situation.certainty == Certainty::Full
-                && find_claimant(entry, &coverage, &situation, |_| true).is_some()
+                && find_claimant(entry, &coverage, &situation, assume_recorded).is_some()
         })
     } else {
         OtherSites::default()
     };
     new_basis.others = other_sites.bases(stored_basis);
 
-    let mut plan = Planner::new(entries, &situation, &coverage, &other_sites).plan_entries(plain);
+    let mut plan =
+        Planner::new(entries, &situation, &coverage, &other_sites).plan_entries(skippable);
 
-    if own_basis.is_none() || situation.certainty == Certainty::Full {
+    if stored_site_basis.is_none() || situation.certainty == Certainty::Full {
         plan.revision.basis = Some(new_basis);
     } else {
         let basis = basis_after_uncertain_plan(&old_basis, &new_basis, site);
@@ -129,11 +137,12 @@ fn assess_situation<'a>(
 fn basis_after_uncertain_plan(old: &Basis, new: &Basis, site: &dyn SiteQueries) -> Basis {
     let mut basis = Basis { graph: new.graph.clone(), others: new.others.clone(), ..old.clone() };
     if old.site != new.site {
-        // Even the old site then counts as new, and explains the resources that leave with it.
+        // With no site recorded, the next plan sees a changed site, even if the old one is back.
         basis.site.clear();
     }
     if labels_or_facts_differ(old, new) && only_adds_resources(old, new, site) {
-        // If these values change back, their resources must leave in doubt too.
+        // If these values change back, the next plan must see that as the reason why the added
+        // resources leave.
         basis.labels = new.labels.clone();
         basis.facts = new.facts.clone();
     }
@@ -162,14 +171,18 @@ struct Planner<'a, 'g> {
 
     /// The objects that have a managed entry. Like the next two sets, it is built on first use.
     managed_objects: OnceCell<HashSet<&'a str>>,
+    /// The paths that are not readable by everyone.
     private_paths: OnceCell<HashSet<&'a str>>,
+    /// The files that the agent has created with content.
     filled_paths: OnceCell<HashSet<&'a str>>,
 
+    /// Caches the description of the resource that the last entry has passed to.
     handovers: Handovers,
+    /// The entries planned so far, which can supersede a newer entry for the same part.
     older_entries: OlderEntries<'a>,
     /// The claims that entries have moved to in this pass.
     moved_claims: HashSet<Claim>,
-    /// The entries whose resources have just left the site, and whose undo would act.
+    /// The entries whose resources have just left the site, and whose undo would change the host.
     departed: Vec<Entry>,
     plan: Plan,
 }
@@ -197,12 +210,17 @@ impl<'a, 'g> Planner<'a, 'g> {
         }
     }
 
-    fn plan_entries(mut self, plain: Option<PlainSearch<'_>>) -> Plan {
-        let undecided = self.undecided_entries(plain);
+    fn plan_entries(mut self, skippable: Option<SkippableSearch<'_>>) -> Plan {
+        let undecided = self.undecided_entries(skippable);
 
-        // A line or key whose resource has only got another text moves, and is not undone.
-        let mut rewritten =
-            rewrites::moves(&undecided, self.entries, self.situation.owners, self.coverage);
+        // If only the text of a resource has changed, as with an edited `line`, its entry moves to
+        // the new text and is not undone.
+        let mut rewritten = rewrites::find_new_claims(
+            &undecided,
+            self.entries,
+            self.situation.owners,
+            self.coverage,
+        );
         for entry in undecided {
             match rewritten.remove(&entry.n) {
                 Some(new_claim) => self.move_entry(entry, new_claim),
@@ -210,21 +228,23 @@ impl<'a, 'g> Planner<'a, 'g> {
             }
         }
 
-        // Departures are judged together, because their number can be the reason for a hold.
+        // Departures are judged together, because too many at once need confirmation.
         self.add_departed_entries();
+
+        // A held undo command may still need its script, so a rollback must not delete that yet.
         confirmation::hold_paths_of_commands(&mut self.plan.revision.changed);
         self.plan
     }
 
     /// Returns the entries that this plan may have to change.
-    fn undecided_entries(&self, mut plain: Option<PlainSearch<'_>>) -> Vec<&'a Entry> {
+    fn undecided_entries(&self, mut skippable: Option<SkippableSearch<'_>>) -> Vec<&'a Entry> {
         let mut undecided = Vec::new();
         for entry in self.entries.values() {
             if entry.is_done() || self.situation.owners.awaits_exports(&entry.owner) {
                 continue;
             }
-            if let Some(search) = &mut plain
-                && search.is_plain(entry, self.situation)
+            if let Some(search) = &mut skippable
+                && search.can_skip(entry, self.situation)
             {
                 continue;
             }
@@ -246,19 +266,23 @@ impl<'a, 'g> Planner<'a, 'g> {
         let situation = self.situation;
 
         let next = if let Some(claimant) = self.find_fitting_claimant(entry) {
+            // A resource of this site still manages the part.
             self.hand_over(entry, &claimant)
-        } else if let Some(next) = self.other_sites.keep(entry) {
+        } else if let Some(next) = self.other_sites.take_over(entry) {
+            // Another site on this machine manages it.
             if next != *entry {
                 self.plan.revision.changed.push(next);
             }
             return;
-        } else if let Some(filler) = self.filler_of_private_file(entry) {
+        } else if let Some(writer) = self.writer_of_private_file(entry) {
+            // The undo would expose a file that is still in use.
             self.plan.private.push(entry.n);
-            self.hand_over(entry, &Cover::Whole(filler))
+            self.hand_over(entry, &Cover::Direct(writer))
         } else if situation.conditions.deselections.may_return(entry, situation.owners) {
+            // The resource came from another host, whose export may only have expired.
             return;
         } else {
-            self.release(entry)
+            self.plan_unclaimed_entry(entry)
         };
 
         match next.and_then(|next| self.older_entries.reconcile(entry, next, situation)) {
@@ -272,7 +296,7 @@ impl<'a, 'g> Planner<'a, 'g> {
     fn find_fitting_claimant(&mut self, entry: &Entry) -> Option<Cover<'g>> {
         let is_recorded = |path: &str| self.has_managed_entry(path);
         let claimant = find_claimant(entry, self.coverage, self.situation, is_recorded)?;
-        if clashes(entry, &claimant, self.coverage, self.situation) {
+        if has_type_conflict(entry, &claimant, self.coverage, self.situation) {
             self.plan.clashing.insert(entry.n);
             return None;
         }
@@ -281,32 +305,36 @@ impl<'a, 'g> Planner<'a, 'g> {
 
     /// Returns the resource that still writes to the file, if the undo of this entry would expose
     /// its content. The old permissions return with the last such resource, or in a rollback.
-    fn filler_of_private_file(&self, entry: &Entry) -> Option<&'g ResourceId> {
+    fn writer_of_private_file(&self, entry: &Entry) -> Option<&'g ResourceId> {
         let is_in_use = match entry.fate {
             Fate::Managed => true,
-            Fate::Left => is_taken_up_again(entry, self.situation.history),
+            Fate::Left => is_resumed_by_rollback(entry, self.situation.history),
             _ => false,
         };
-        let would_be_undone = is_in_use && entry.owner.gone;
+        let wants_undo_on_removal = entry.owner.gone;
+        let would_be_undone = is_in_use && wants_undo_on_removal;
         if !would_be_undone || self.situation.is_rolled_back(entry) {
             return None;
         }
 
         let path = &*entry.claim.object;
-        if !privacy::undo_opens(entry, || self.is_private(path)) {
+        let undo_widens_access = privacy::undo_opens(entry, || self.is_private(path));
+        if !undo_widens_access {
             return None;
         }
-        if let Some(filler) = self.coverage.filler(&entry.claim) {
-            return Some(filler);
+        if let Some(writer) = self.coverage.content_writer(&entry.claim) {
+            return Some(writer);
         }
-        let keeper = self.coverage.keeper(&entry.claim)?;
-        self.is_filled(path).then_some(keeper)
+        let user_of_path = self.coverage.resource_needing_path(&entry.claim)?;
+        self.was_created_with_content(path).then_some(user_of_path)
     }
 
     /// Returns the next version of an entry that `claimant` takes care of, or `None` to drop it.
     fn hand_over(&mut self, entry: &Entry, claimant: &Cover<'_>) -> Option<Entry> {
         let next = update_claimed(entry, claimant.id(), self.situation, &mut self.handovers)?;
 
+        // The *sharers* are the resources of other sites that claim the part too. A created file
+        // is *released* once no resource of any site decides its content.
         let mut sharers = self.other_sites.owners_of(entry);
         sharers.retain(|sharer| sharer.graph != next.owner.graph);
         let released = entry.released
@@ -317,13 +345,14 @@ impl<'a, 'g> Planner<'a, 'g> {
 
     /// Returns the next version of an entry that nothing claims, or `None` to drop it. Also notes
     /// whether its undo has to wait.
-    fn release(&mut self, entry: &Entry) -> Option<Entry> {
+    fn plan_unclaimed_entry(&mut self, entry: &Entry) -> Option<Entry> {
         let fate = unclaimed::decide_fate(entry, self.situation)?;
 
         let lacks_certainty =
             matches!(fate, Fate::Managed | Fate::Due(_)) && !self.situation.certainty.admits(fate);
         self.plan.is_undecided |= lacks_certainty;
-        let delays_undo = lacks_certainty && entry.owner.gone;
+        let wants_undo_on_removal = entry.owner.gone;
+        let delays_undo = lacks_certainty && wants_undo_on_removal;
         if delays_undo || matches!(fate, Fate::Held(_)) {
             self.plan.held.push(entry.n);
         }
@@ -338,7 +367,7 @@ impl<'a, 'g> Planner<'a, 'g> {
         }
 
         if next.claim != entry.claim {
-            // Two commands may have become one, whose `undocmd` must not run twice.
+            // Two commands may have become one, whose undo command must not run twice.
             if self.has_managed_entry(&next.claim.object) || self.moved_claims.contains(&next.claim)
             {
                 self.plan.revision.ended.push(entry.n);
@@ -347,7 +376,7 @@ impl<'a, 'g> Planner<'a, 'g> {
             self.moved_claims.insert(next.claim.clone());
         }
 
-        if next.fate == Fate::Due(Reason::Gone) && unclaimed::undo_acts(entry) {
+        if next.fate == Fate::Due(Reason::Gone) && unclaimed::undo_changes_host(entry) {
             self.departed.push(next);
         } else {
             self.plan.revision.changed.push(next);
@@ -379,7 +408,7 @@ impl<'a, 'g> Planner<'a, 'g> {
         self.private_paths.get_or_init(find_paths).contains(path)
     }
 
-    fn is_filled(&self, path: &str) -> bool {
+    fn was_created_with_content(&self, path: &str) -> bool {
         let find_paths = || privacy::filled_paths(self.entries.values());
         self.filled_paths.get_or_init(find_paths).contains(path)
     }

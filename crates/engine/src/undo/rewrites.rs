@@ -10,7 +10,7 @@ use quorate_kinds::kind;
 use quorate_kinds::ledger::{Claim, Entries, Entry, Fate};
 
 /// The next claim of each entry that moves, by its number. Only `candidates` can.
-pub(super) fn moves<'c>(
+pub(super) fn find_new_claims<'c>(
     candidates: &[&Entry],
     entries: &Entries,
     owners: &Owners,

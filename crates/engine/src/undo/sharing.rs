@@ -26,7 +26,7 @@ fn owners(entry: &Entry) -> impl Iterator<Item = &Owner> {
 
 impl OtherSites {
     /// `is_claimed` says whether the `running` site is sure to claim an entry.
-    pub(super) fn beside(
+    pub(super) fn find(
         running: &str,
         entries: &Entries,
         is_claimed: impl Fn(&Entry) -> bool,
@@ -51,7 +51,7 @@ impl OtherSites {
     }
 
     /// Leaves an entry that the running site does not claim to another site, if one does.
-    pub(super) fn keep(&self, entry: &Entry) -> Option<Entry> {
+    pub(super) fn take_over(&self, entry: &Entry) -> Option<Entry> {
         let mut sharers = self.owners_of(entry);
         let owner = sharers.pop()?;
         let owner =

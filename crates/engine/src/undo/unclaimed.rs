@@ -76,7 +76,7 @@ fn fate_in_rollback(entry: &Entry, doubt: Option<Hold>, situation: &Situation<'_
         return entry.fate;
     }
     if let Some(hold) = doubt
-        && undo_acts(entry)
+        && undo_changes_host(entry)
     {
         return Fate::Held(hold);
     }
@@ -128,7 +128,7 @@ pub(super) fn apply_fate(entry: &Entry, fate: Fate, situation: &Situation<'_>) -
 }
 
 /// Whether the undo of this entry would do anything on the host.
-pub(super) fn undo_acts(entry: &Entry) -> bool {
+pub(super) fn undo_changes_host(entry: &Entry) -> bool {
     !entry.lacks_original()
         && kind::find_undo(&entry.kind).is_some_and(|undo| undo.acts(&entry.owner.fields()))
 }

@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
-use super::plain::PlainEntries;
+use super::plain::SkippableEntries;
 use super::plan::{Plan, holds, plan};
 use super::{
     Arrangement, Certainty, Conditions, Owners, Progress, RunResults, SiteQueries, Work, arrange,
@@ -89,7 +89,7 @@ pub struct Undoer {
     /// `None` before the first plan.
     conditions: Option<Conditions>,
     is_plan_outdated: bool,
-    plain: PlainEntries,
+    plain: SkippableEntries,
     progress: Progress,
     /// Whether each resource of the graph has succeeded, and so has made its entries.
     has_run_all: bool,

@@ -140,7 +140,7 @@ impl Model {
         let mut states = BTreeMap::new();
         for (id, life) in &self.vertices {
             let is_blocked = self.is_blocked(id, &states);
-            let wants = life.is_dirty() || life.awaits_token.is_some();
+            let wants = life.is_dirty() || life.has_delayed_event.is_some();
             let state = match (life.is_running(), &life.watch, &life.last) {
                 (true, ..) => State::Running,
                 (false, Some(Err(_)), _) => State::Failed,
@@ -250,7 +250,7 @@ impl Model {
     fn next_time(&self) -> Option<Timestamp> {
         let open_runs = self.open_runs.iter().filter(|open_run| !open_run.cancelled);
         let lives = self.vertices.values().flat_map(|life| {
-            let token = life.awaits_token.flatten().filter(|_| !life.is_running());
+            let token = life.has_delayed_event.flatten().filter(|_| !life.is_running());
             [token, life.poll, life.retry_at]
         });
         open_runs.map(|open_run| open_run.deadline).chain(lives).flatten().min()

@@ -100,16 +100,16 @@ pub(super) struct ModelVertex {
     pub(super) checked: u64,
     pub(super) refreshes: BTreeMap<ResourceId, u64>,
     pending_change: bool,
-    was_troubled: bool,
+    awaits_recovery: bool,
     pub(super) last: Option<Result<Outcome, String>>,
     /// Number of consecutive failures with the same error.
-    equal_failures: u32,
+    repeated_failures: u32,
     pub(super) touched: u64,
     pub(super) started: u64,
     tokens: Option<Tokens>,
     /// Set while an event is being delayed by the rate limit. The inner value is the time at which
     /// the next run is allowed, or `None` if that time is not known yet.
-    pub(super) awaits_token: Option<Option<Timestamp>>,
+    pub(super) has_delayed_event: Option<Option<Timestamp>>,
     expects_echo: bool,
     next_from_echo: bool,
     pub(super) poll: Option<Timestamp>,
@@ -144,9 +144,9 @@ impl ModelVertex {
         }
     }
 
-    fn add_reason(&mut self, clock: u64) {
+    fn trigger_run(&mut self, clock: u64) {
         self.reason = clock;
-        self.awaits_token = None;
+        self.has_delayed_event = None;
         self.routine_check = false;
         self.retry_at = None;
         if matches!(self.last, Some(Err(_))) {
@@ -159,7 +159,7 @@ impl ModelVertex {
     /// that anything has changed.
     fn add_event(&mut self, clock: u64) {
         let used = self.used;
-        self.add_reason(clock);
+        self.trigger_run(clock);
         if self.meta().poll.is_some() {
             self.used = used;
         }
@@ -174,17 +174,17 @@ impl ModelVertex {
             return self.add_event(clock);
         }
         match &self.running {
-            Some(running) if self.reason <= running.started => self.awaits_token = Some(None),
+            Some(running) if self.reason <= running.started => self.has_delayed_event = Some(None),
             Some(_) => {}
             None if self.is_dirty() => {}
             None => {
-                self.awaits_token = Some(None);
-                self.trigger_recorded_event(clock, now);
+                self.has_delayed_event = Some(None);
+                self.trigger_delayed_event(clock, now);
             }
         }
     }
 
-    fn trigger_recorded_event(&mut self, clock: u64, now: Timestamp) {
+    fn trigger_delayed_event(&mut self, clock: u64, now: Timestamp) {
         let looks = self.routine_check;
         let Some(tokens) = &mut self.tokens else { return };
         let echo = std::mem::take(&mut self.expects_echo);
@@ -193,7 +193,7 @@ impl ModelVertex {
                 self.add_event(clock);
                 (self.next_from_echo, self.routine_check) = (echo, looks);
             }
-            Err(next) => self.awaits_token = Some(Some(next)),
+            Err(next) => self.has_delayed_event = Some(Some(next)),
         }
     }
 
@@ -226,7 +226,7 @@ impl ModelVertex {
     /// Whether the vertex has failed at least three times in a row with the same error. Returns
     /// `false` if a new trigger, such as a watch event, is pending.
     fn keeps_failing(&self) -> bool {
-        self.equal_failures >= 3 && !self.is_dirty() && self.awaits_token.is_none()
+        self.repeated_failures >= 3 && !self.is_dirty() && self.has_delayed_event.is_none()
     }
 
     /// Whether the current or next run of the vertex is only a routine check, such as a poll.
@@ -323,7 +323,7 @@ impl Model {
         };
         let bad: Vec<ResourceId> = states.into_iter().filter_map(bad).collect();
         for id in &bad {
-            self.vertices.get_mut(id).expect("it has a state").was_troubled = true;
+            self.vertices.get_mut(id).expect("it has a state").awaits_recovery = true;
         }
         self.check_timers(&reported)?;
         Ok(count)
@@ -353,7 +353,7 @@ impl Model {
             Event::Revive => {
                 let clock = self.clock;
                 for id in self.failed() {
-                    self.vertices.get_mut(&id).expect("it has a state").add_reason(clock);
+                    self.vertices.get_mut(&id).expect("it has a state").trigger_run(clock);
                 }
             }
             Event::Complete(complete) => self.complete = *complete,
@@ -396,19 +396,20 @@ impl Model {
             }
         }
         for (id, life) in &mut self.vertices {
-            if !life.is_running() && life.awaits_token.is_some() {
-                life.trigger_recorded_event(clock, now);
+            if !life.is_running() && life.has_delayed_event.is_some() {
+                life.trigger_delayed_event(clock, now);
             }
             if life.retry_at.is_some_and(|at| at <= now) {
                 let used = life.used;
-                life.add_reason(clock);
+                life.trigger_run(clock);
                 life.used = used;
             }
             if let (Some(at), Some(every)) = (life.poll, life.spec.meta.poll)
                 && at <= now
             {
                 life.poll = Some(if at.after(every) <= now { now } else { at }.after(every));
-                let rests = well.contains(id) && !life.is_dirty() && life.awaits_token.is_none();
+                let rests =
+                    well.contains(id) && !life.is_dirty() && life.has_delayed_event.is_none();
                 let rests = rests || (failed.contains(id) && life.keeps_failing());
                 life.record_event(clock, now);
                 life.routine_check = rests;
@@ -450,8 +451,8 @@ impl Model {
         self.graph = Some(graph.clone());
     }
 
-    /// Creates the state of a new vertex. The vertex starts with graph number 0 as a placeholder. The
-    /// model later takes the real value from the engine's `Watch` command.
+    /// Creates the state of a new vertex. The vertex starts with graph number 0 as a placeholder.
+    /// The model later takes the real value from the engine's `Watch` command.
     fn new_vertex(&self, id: &ResourceId, spec: &Vertex) -> ModelVertex {
         ModelVertex {
             vertex: VertexId { resource: id.clone(), graph_number: 0 },
@@ -462,13 +463,13 @@ impl Model {
             checked: 0,
             refreshes: BTreeMap::new(),
             pending_change: false,
-            was_troubled: true,
+            awaits_recovery: true,
             last: None,
-            equal_failures: 0,
+            repeated_failures: 0,
             touched: 0,
             started: 0,
             tokens: spec.meta.limit.map(|limit| Tokens::new(limit, self.now)),
-            awaits_token: None,
+            has_delayed_event: None,
             expects_echo: false,
             next_from_echo: false,
             routine_check: false,
@@ -488,7 +489,7 @@ impl Model {
         let clock = self.clock;
         let Some(life) = self.vertex_mut(vertex) else { return };
         if error.is_none() {
-            life.add_reason(clock);
+            life.trigger_run(clock);
         }
         life.watch = Some(error.map_or(Ok(()), Err));
     }
@@ -540,31 +541,31 @@ impl Model {
         }
         if late || result.is_err() {
             let why = if late { Err("no result within its time".into()) } else { result };
-            life.equal_failures =
-                if life.last.as_ref() == Some(&why) { life.equal_failures + 1 } else { 1 };
+            life.repeated_failures =
+                if life.last.as_ref() == Some(&why) { life.repeated_failures + 1 } else { 1 };
             life.last = Some(why);
-            life.was_troubled = true;
+            life.awaits_recovery = true;
             life.pending_change |= ended.pending_change || changed;
             life.expects_echo = false;
             if ended.predecessor_changed {
-                life.add_reason(clock);
+                life.trigger_run(clock);
             }
-            if life.awaits_token.is_some() {
-                life.trigger_recorded_event(clock, now);
+            if life.has_delayed_event.is_some() {
+                life.trigger_delayed_event(clock, now);
             }
             return life.failed(now);
         }
         life.refreshes.retain(|_, since| *since > ended.started);
-        let recovered = std::mem::take(&mut life.was_troubled);
+        let recovered = std::mem::take(&mut life.awaits_recovery);
         let made = matches!(result, Ok(Outcome::Changed(_)));
         life.expects_echo = made && life.meta().poll.is_none() && !ended.from_echo;
         life.last = Some(result);
-        life.equal_failures = 0;
+        life.repeated_failures = 0;
         if life.meta().retryreset {
             life.used = 0;
         }
-        if life.awaits_token.is_some() {
-            life.trigger_recorded_event(clock, now);
+        if life.has_delayed_event.is_some() {
+            life.trigger_delayed_event(clock, now);
         }
         let mut news = sent.clone();
         news.retain(|key, value| life.sent.get(key) != Some(value));
@@ -579,7 +580,7 @@ impl Model {
         for life in self.vertices.values_mut() {
             let mut receives = life.spec.receives.values();
             if receives.any(|one| one.from == *from && news.contains_key(&one.key)) {
-                life.add_reason(clock);
+                life.trigger_run(clock);
             }
         }
     }
@@ -596,12 +597,12 @@ impl Model {
         for ((_, to), edge) in edges {
             let Some(life) = self.vertices.get_mut(to) else { continue };
             if changed && (edge.notify || always) {
-                life.add_reason(self.clock);
+                life.trigger_run(self.clock);
                 life.refreshes.insert(from.clone(), self.clock);
             } else if changed || recovered {
                 match &mut life.running {
                     Some(running) => running.predecessor_changed = true,
-                    None if matches!(life.last, Some(Err(_))) => life.add_reason(self.clock),
+                    None if matches!(life.last, Some(Err(_))) => life.trigger_run(self.clock),
                     None => {}
                 }
             }
