@@ -96,8 +96,8 @@ impl Gate {
         let mut reports = Vec::new();
         let mut interruptions = std::mem::take(&mut self.interruptions);
         for (subject, interruption) in &mut interruptions {
-            interruption.since.get_or_insert(now);
-            if interruption.phase == Phase::Open {
+            interruption.first_step_at.get_or_insert(now);
+            if interruption.phase == Phase::Cleared {
                 continue;
             }
 
@@ -127,7 +127,7 @@ impl Gate {
             Phase::Draining { since } if !in_use.is_empty() => since,
             // The time to linger is over, or there is nothing to drain.
             _ => {
-                interruption.phase = Phase::Open;
+                interruption.phase = Phase::Cleared;
                 return None;
             }
         };
@@ -167,8 +167,8 @@ impl Gate {
 
     /// The answers of the collecting hosts, if the round has asked about all these backends.
     fn answers_about(&self, backends: &BackendsInUse<'_>) -> Option<&Collectors> {
-        let is_asked = backends.keys().all(|export| self.round.exports.contains(export));
-        if is_asked { self.answers.as_ref() } else { None }
+        let has_asked_about_all = backends.keys().all(|export| self.round.exports.contains(export));
+        if has_asked_about_all { self.answers.as_ref() } else { None }
     }
 
     /// Starts a new round if other exports are draining, and finds the time of the next step.
@@ -190,7 +190,7 @@ impl Gate {
                     draining.extend(in_use.into_keys().cloned());
                 }
                 Phase::Lingering { until } => deadlines.push(until),
-                Phase::Open => {}
+                Phase::Cleared => {}
             }
         }
 
@@ -343,7 +343,7 @@ impl Gate {
     }
 
     /// Takes the answers of the collecting hosts. Those of an earlier round do not count.
-    pub(super) fn take_answers(&mut self, round: u64, answers: Collectors) {
+    pub(super) fn record_answers(&mut self, round: u64, answers: Collectors) {
         if round == self.round.number {
             self.answers = Some(answers);
         }
@@ -352,7 +352,7 @@ impl Gate {
     /// Ends or cancels an interruption. Returns the checks whose results it has made too old.
     pub(super) fn end_interruption(&mut self, subject: &Subject) -> BTreeSet<ResourceId> {
         match self.interruptions.remove(subject) {
-            Some(interruption) if interruption.phase == Phase::Open => self
+            Some(interruption) if interruption.phase == Phase::Cleared => self
                 .affected_backends(&interruption)
                 .map(|backend| backend.terms.check.clone())
                 .collect(),
@@ -383,19 +383,19 @@ impl Gate {
     }
 
     /// Whether the subject waits for nothing any more.
-    pub(super) fn is_open(&self, subject: &Subject) -> bool {
+    pub(super) fn is_cleared(&self, subject: &Subject) -> bool {
         self.interruptions
             .get(subject)
-            .is_some_and(|interruption| interruption.phase == Phase::Open)
+            .is_some_and(|interruption| interruption.phase == Phase::Cleared)
     }
 
     /// Whether the subject may stop its service. A reload may not, because it has not drained.
     pub(super) fn may_interrupt(&self, subject: &Subject) -> bool {
-        self.is_open(subject) && !self.interruptions[subject].is_reload
+        self.is_cleared(subject) && !self.interruptions[subject].is_reload
     }
 
     /// Whether the whole host is out of service, or is draining for that.
-    pub(super) fn is_host_away(&self) -> bool {
+    pub(super) fn is_host_out_of_service(&self) -> bool {
         self.interruptions
             .values()
             .any(|interruption| interruption.service.is_none() && !interruption.is_locking())
@@ -446,17 +446,17 @@ impl Gate {
 
     /// Whether an export that the site declares with `while` is withdrawn.
     pub fn is_drained(&self) -> bool {
-        self.offers_by_health().any(|offer| offer == Offer::Withdraw)
+        self.health_offers().any(|offer| offer == Offer::Withdraw)
     }
 
     /// Whether such an export is withdrawn, or only kept as the store has it.
     pub fn withholds_exports(&self) -> bool {
-        self.offers_by_health().any(|offer| offer != Offer::Publish)
+        self.health_offers().any(|offer| offer != Offer::Publish)
     }
 
     /// The offers that depend on health. It is no fault that a replica lacks the exports of the
     /// primary, so those are left out.
-    fn offers_by_health(&self) -> impl Iterator<Item = Offer> {
+    fn health_offers(&self) -> impl Iterator<Item = Offer> {
         let backends = self.backends.iter().filter(|(_, backend)| !backend.follows_role);
         backends.filter_map(|(export, _)| self.offers.get(export).copied())
     }

@@ -175,7 +175,7 @@ impl HostServices {
 
     /// Takes the answers of the collecting hosts to a [`crate::Round`] of the gate.
     pub fn take_collector_answers(&mut self, round: u64, collectors: Collectors) {
-        self.gate.take_answers(round, collectors);
+        self.gate.record_answers(round, collectors);
     }
 
     /// Takes the result of a [`ServiceEffect::SwitchOver`]. `Ok` means that the host is no longer

@@ -60,7 +60,7 @@ impl TrackedService {
     ) -> Option<TurnEffect> {
         let is_over = match self.stage()? {
             TurnStage::Changing => self.are_undos_paused(host),
-            _ => !gate.is_host_away() && !gate.has_interruption(&Subject::Maintenance),
+            _ => !gate.is_host_out_of_service() && !gate.has_interruption(&Subject::Maintenance),
         };
         if !is_over {
             return None;

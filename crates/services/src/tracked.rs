@@ -772,7 +772,8 @@ impl TrackedService {
         match self.stage() {
             Some(TurnStage::Changing) if progress == Progress::Busy && !is_stuck => None,
             Some(TurnStage::Away)
-                if gate.is_host_away() || gate.has_interruption(&Subject::Maintenance) =>
+                if gate.is_host_out_of_service()
+                    || gate.has_interruption(&Subject::Maintenance) =>
             {
                 None
             }

@@ -462,7 +462,7 @@ impl Turns {
         // A part whose check is still running would make its change only after the later parts.
         let is_running = |part: &ResourceId| host.engine.state_of(part) == Some(State::Running);
         let is_ready = |member: &TrackedService| {
-            gate.is_open(&member.subject()) && !member.guarded().iter().any(is_running)
+            gate.is_cleared(&member.subject()) && !member.guarded().iter().any(is_running)
         };
         let mut opening = Vec::new();
         for tracked in self.wanting() {
@@ -481,14 +481,14 @@ impl Turns {
             }
         }
 
-        if gate.is_host_away() {
+        if gate.is_host_out_of_service() {
             for tracked in self.services.values_mut() {
                 if !tracked.is_interrupted() {
                     tracked.begin_turn(TurnStage::Away, false, host);
                 }
             }
         }
-        if gate.is_host_away() || !gate.has_interruptions() {
+        if gate.is_host_out_of_service() || !gate.has_interruptions() {
             self.overrides.clear();
         }
         effects
@@ -670,7 +670,7 @@ impl Turns {
                 let hands_over = !own.exports().is_empty() || own.service.switchover.is_some();
                 own.service.lock.is_some() && hands_over
             };
-            if !gate.is_open(&subject) && locking.iter().any(drains) {
+            if !gate.is_cleared(&subject) && locking.iter().any(drains) {
                 locking.retain(drains);
             }
             let locks = locking.iter().filter_map(|own| own.service.lock.clone()).collect();

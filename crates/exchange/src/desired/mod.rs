@@ -407,7 +407,7 @@ impl Planner {
     /// Makes a rule use its present exports in the next plan, even if they are fewer than `expect`
     /// allows. Returns whether the rule was holding them back.
     pub fn accept(&mut self, rule: &str) -> bool {
-        let is_holding_back = self.collector.holds(rule);
+        let is_holding_back = self.collector.is_holding_back(rule);
         if is_holding_back {
             self.accepted.push(rule.into());
         }
@@ -437,7 +437,7 @@ fn exporting_hosts(collected: &[Collected]) -> Vec<String> {
 /// See [`Planner::exclusions_digest`].
 fn digest_of_exclusions(held: &[HeldExport]) -> u64 {
     let mut hasher = DefaultHasher::new();
-    for export in held.iter().filter(|export| export.code == ReasonCode::Xc14) {
+    for export in held.iter().filter(|export| export.code == ReasonCode::EXCLUDED) {
         (&export.id, &export.from).hash(&mut hasher);
     }
     hasher.finish()

@@ -55,7 +55,7 @@ pub(super) enum Phase {
     /// It gives open requests the time to finish.
     Lingering { until: Duration },
     /// It may go ahead.
-    Open,
+    Cleared,
 }
 
 #[derive(Clone, Debug)]
@@ -69,8 +69,7 @@ pub(super) struct Interruption {
     pub(super) phase: Phase,
     /// The result of the drain that has let the interruption go ahead.
     pub(super) report: Option<DrainReport>,
-    /// The time of its first step.
-    pub(super) since: Option<Duration>,
+    pub(super) first_step_at: Option<Duration>,
     /// The collecting hosts that must drop the exports before the interruption may go ahead.
     pub(super) required_collectors: BTreeSet<HostName>,
     pub(super) failure: Option<DrainFailure>,
@@ -92,7 +91,7 @@ impl Interruption {
             is_rename: false,
             phase: Phase::Locking(String::new()),
             report: None,
-            since: None,
+            first_step_at: None,
             required_collectors: BTreeSet::new(),
             failure: None,
         }
@@ -132,8 +131,11 @@ impl Interruption {
 
     /// Ends the drain. The interruption may go ahead once it has lingered.
     pub(super) fn finish_drain(&mut self, report: DrainReport, linger: Duration, now: Duration) {
-        self.phase =
-            if linger.is_zero() { Phase::Open } else { Phase::Lingering { until: now + linger } };
+        self.phase = if linger.is_zero() {
+            Phase::Cleared
+        } else {
+            Phase::Lingering { until: now + linger }
+        };
         self.failure = None;
         self.report = Some(report);
     }

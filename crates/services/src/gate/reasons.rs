@@ -21,7 +21,7 @@ impl Gate {
             Phase::Lingering { .. } => {
                 DrainState::Draining("waiting for open requests to end".to_owned())
             }
-            Phase::Open => match &interruption.report {
+            Phase::Cleared => match &interruption.report {
                 Some(report) if report.is_complete => DrainState::Drained(report.text.clone()),
                 Some(report) => DrainState::GivenUp(report.text.clone()),
                 None => DrainState::Drained("no export has `while`".to_owned()),
@@ -43,7 +43,7 @@ impl Gate {
     pub(crate) fn wait_reason(&self, subject: &Subject) -> Option<WaitReason> {
         let interruption = self.interruptions.get(subject)?;
         let why = format!("is {}", self.drain_state(subject)?.text());
-        let waiting_since = interruption.since.unwrap_or_default();
+        let waiting_since = interruption.first_step_at.unwrap_or_default();
         let reason = |cause, end| WaitReason::new(cause, subject, why, waiting_since, end);
 
         match interruption.phase {
@@ -57,7 +57,7 @@ impl Gate {
             Phase::Lingering { until } => {
                 Some(reason(WaitCause::Drain, "its `linger` ends").ending_at(Some(until)))
             }
-            Phase::Open => None,
+            Phase::Cleared => None,
         }
     }
 

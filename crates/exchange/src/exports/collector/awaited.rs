@@ -17,7 +17,7 @@ use quorate_template::matching::is_among;
 
 /// The effect of all awaited exports on the rules.
 #[derive(Default)]
-pub(super) struct Waits {
+pub(super) struct WaitingRules {
     /// The rules with `gather` that must leave their resource as it is.
     pub(super) blocked: BTreeSet<Arc<str>>,
     /// The rules that select an export whose last usable version is lost.
@@ -28,14 +28,14 @@ pub(super) struct Waits {
     pub(super) busy: BTreeSet<Arc<str>>,
 }
 
-impl Waits {
-    /// `going_on` has the rules that an operator has told to go on without their lost exports.
-    pub(super) fn of(
+impl WaitingRules {
+    /// `released` has the rules that an operator has told to go on without their lost exports.
+    pub(super) fn find(
         context: &Context<'_>,
-        going_on: &BTreeSet<Arc<str>>,
+        released: &BTreeSet<Arc<str>>,
         messages: &mut Vec<Message>,
     ) -> Self {
-        let mut waits = Waits::default();
+        let mut waits = WaitingRules::default();
         for AwaitedExport { export, earlier } in context.awaited {
             if !is_admitted(context, export) {
                 continue;
@@ -56,7 +56,7 @@ impl Waits {
                     }
                     EarlierVersion::Lost => {
                         waits.with_lost_export.insert(rule.name());
-                        if !going_on.contains(&rule.name()) {
+                        if !released.contains(&rule.name()) {
                             waits.block(rule);
                             messages.push(lost(context, rule, export));
                         }

@@ -31,7 +31,7 @@ struct ChosenCandidate {
 /// The returned flag is true if several exports compete for a path and none of them wins. This host
 /// may have created a file at that path earlier, from one of these exports. The flag prevents a
 /// directory resource with `purge` from deleting that file.
-pub(super) fn settle(
+pub(super) fn pick_winners(
     context: &Context<'_>,
     candidates: Vec<Candidate>,
     held: &mut Vec<HeldExport>,

@@ -62,7 +62,7 @@ impl RuleDelay {
     }
 
     /// Keeps the start of a delay that the last step had too.
-    pub(super) fn continue_from(&mut self, earlier: &[RuleDelay]) {
+    pub(super) fn inherit_start_time(&mut self, earlier: &[RuleDelay]) {
         let cause = std::mem::discriminant(&self.cause);
         for delay in earlier {
             if delay.rule == self.rule && std::mem::discriminant(&delay.cause) == cause {

@@ -28,7 +28,7 @@ pub(super) enum Failure {
 ///
 /// An `attempt` has worked with `last`, and fails with `current`. Returns an error if the exports
 /// exceed a limit, or if it also fails without any change of an export, as after an edit.
-pub(super) fn without_faults(
+pub(super) fn revert_faulty_exports(
     current: &[Arc<Export>],
     last: &[Arc<Export>],
     attempt: impl Fn(&[Arc<Export>]) -> Result<(), Failure>,
@@ -74,7 +74,7 @@ pub(super) fn without_faults(
 
 /// Returns `last` without the exports that have left. A host with a new export may only have
 /// renamed an old one, so its old ones stay while the policy allows them.
-pub(super) fn without_withdrawn(
+pub(super) fn apply_only_withdrawals(
     current: &[Arc<Export>],
     last: &[Arc<Export>],
     is_allowed: impl Fn(&Address) -> bool,

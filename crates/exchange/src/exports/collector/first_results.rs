@@ -80,7 +80,7 @@ impl FirstResults {
     }
 
     /// Takes the rules of a new program, with the earlier name of each.
-    pub(super) fn follow(&mut self, rules: &[&Arc<FullRule>], earlier: &EarlierNames) {
+    pub(super) fn carry_over_to(&mut self, rules: &[&Arc<FullRule>], earlier: &EarlierNames) {
         for rule in rules {
             let inherited = earlier.get(&rule.id).and_then(|name| self.rules.get(&**name));
             self.record(rule, inherited.copied());

@@ -33,7 +33,11 @@ struct History {
 
 impl FormerRules {
     /// Compares the verdicts that a step has replaced with the present ones.
-    pub(super) fn note(&mut self, before: (&Rules, &[Judged]), now: (&Rules, &Judgements)) {
+    pub(super) fn record_deselections(
+        &mut self,
+        before: (&Rules, &[Judged]),
+        now: (&Rules, &Judgements),
+    ) {
         self.step.0 += 1;
         for judged in before.1 {
             let address = &judged.0.address;

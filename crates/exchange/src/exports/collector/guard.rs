@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use super::delays::DelayCause;
 use super::judgements::{Judged, Judgements, Verdict, selected};
-use super::last_set::last_set;
+use super::last_set::running_resources;
 use super::messages::accept_command;
 use super::occupied::Subject;
 use super::saved_guards::SavedGuard;
@@ -371,7 +371,7 @@ fn merge(
 /// Drops each kept entry whose resource a `found` export now provides. As a conflict, the kept
 /// entry would win, because it is applied already.
 fn drop_displaced(entries: &mut Vec<Judged>, found: &[Arc<Export>]) {
-    let subjects = |made: &Candidate| Subject::of(&made.id, &made.fields, &made.built);
+    let subjects = |made: &Candidate| Subject::managed_by(&made.id, &made.fields, &made.built);
     let mut names = BTreeSet::new();
     let mut objects = BTreeSet::new();
     for (_, verdicts) in entries.iter().filter(|(export, _)| has(found, export)) {
@@ -416,7 +416,7 @@ impl Violation {
     ) {
         let mut count = self.earlier_count;
         if self.applied.is_none() {
-            let last = last_set(context, &self.rule);
+            let last = running_resources(context, &self.rule);
             count = last.len();
             // The resource of a list is kept by the rule that makes it.
             if self.rule.declared.list_of.is_none() {

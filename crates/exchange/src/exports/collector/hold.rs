@@ -32,7 +32,7 @@ pub(super) struct Holds {
     /// The rules that select an export whose last usable version is lost.
     with_lost_export: BTreeSet<Arc<str>>,
     /// Those of them that an operator has told to go on without it.
-    pub(super) going_on: BTreeSet<Arc<str>>,
+    pub(super) released_rules: BTreeSet<Arc<str>>,
 }
 
 #[derive(Clone)]
@@ -46,7 +46,7 @@ struct Hold {
     former_names: BTreeSet<String>,
     /// See [`super::lists`].
     members: BTreeSet<Address>,
-    gathered: Gathered,
+    gathered: GatherState,
     /// The exports that a rule with `wait` is currently using. If the exports in the store change,
     /// the rule keeps using these old exports until the wait is over.
     ///
@@ -75,7 +75,7 @@ struct Change {
 
 impl Holds {
     pub(super) fn resume(saved: SavedGuards) -> Self {
-        Holds { resumed: saved.rules, going_on: saved.going_on, ..Holds::default() }
+        Holds { resumed: saved.rules, released_rules: saved.going_on, ..Holds::default() }
     }
 
     /// What a restarted agent needs to hold back the same changes.
@@ -87,11 +87,11 @@ impl Holds {
                 rules.insert(Arc::clone(id), guard);
             }
         }
-        SavedGuards { rules, going_on: self.going_on.clone() }
+        SavedGuards { rules, going_on: self.released_rules.clone() }
     }
 
     /// The earlier exports that the rules keep applying, each with its rule and the cause.
-    pub(super) fn kept(&self) -> impl Iterator<Item = (&str, &Arc<Export>, KeepCause)> {
+    pub(super) fn kept_exports(&self) -> impl Iterator<Item = (&str, &Arc<Export>, KeepCause)> {
         self.rules.iter().flat_map(|(rule, hold)| {
             let guarded = hold.guard.kept().iter().map(|export| (export, KeepCause::Guard));
             let gathered = hold.gathered.kept().into_iter().flatten();
@@ -100,15 +100,18 @@ impl Holds {
         })
     }
 
-    pub(super) fn gathered(&mut self, rule: &Arc<FullRule>) -> &mut Gathered {
+    pub(super) fn gather_state_mut(&mut self, rule: &Arc<FullRule>) -> &mut GatherState {
         &mut self.of(rule).gathered
     }
 
-    pub(super) fn guard(&mut self, rule: &Arc<FullRule>) -> &Guard {
+    pub(super) fn guard_of(&mut self, rule: &Arc<FullRule>) -> &Guard {
         &self.of(rule).guard
     }
 
-    pub(super) fn purged_directories(&mut self, rule: &Arc<FullRule>) -> &mut BTreeSet<PathBuf> {
+    pub(super) fn purging_directories_mut(
+        &mut self,
+        rule: &Arc<FullRule>,
+    ) -> &mut BTreeSet<PathBuf> {
         &mut self.of(rule).purged
     }
 
@@ -126,14 +129,18 @@ impl Holds {
     }
 
     /// Forgets the rules that have been absent for long. Call this at the start of each step.
-    pub(super) fn expire(&mut self, now: Duration) {
+    pub(super) fn forget_absent_rules(&mut self, now: Duration) {
         if *self.resumed_until.get_or_insert(now.saturating_add(DROP_WINDOW)) <= now {
             self.resumed.clear();
         }
     }
 
     /// Gives each rule the state of its earlier version, and returns the earlier names.
-    pub(super) fn follow(&mut self, rules: &[&Arc<FullRule>], now: Duration) -> EarlierNames {
+    pub(super) fn carry_over_to(
+        &mut self,
+        rules: &[&Arc<FullRule>],
+        now: Duration,
+    ) -> EarlierNames {
         let mut old = std::mem::take(&mut self.rules);
         let saved = self.resumed.iter().map(|(name, saved)| (name.clone(), saved.targets.clone()));
         let running = old.iter().map(|(name, hold)| (name.clone(), targets(&hold.rule)));
@@ -145,7 +152,7 @@ impl Holds {
             let mut hold = old.remove(name).unwrap_or_else(|| Hold::resume(rule, saved));
             // A template that fails for all new exports must not fall back on none of them.
             if !hold.rule.takes_as(rule) {
-                hold.gathered = Gathered::default();
+                hold.gathered = GatherState::default();
             }
             if rule.gone == Gone::Remove {
                 hold.former_names.insert(name.to_string());
@@ -168,7 +175,7 @@ impl Holds {
 
     /// Call this when the rules or the operator's settings have changed. All rules with `wait` then
     /// apply their pending changes in the next step, and the kept exports are judged again.
-    pub(super) fn rules_changed(&mut self) {
+    pub(super) fn note_rules_changed(&mut self) {
         for hold in self.rules.values_mut() {
             hold.settled = None;
             hold.guard.judge_again();
@@ -177,32 +184,32 @@ impl Holds {
 
     /// Lets a rule go on with fewer exports, or without its lost exports. This does nothing for a
     /// rule that holds nothing back.
-    pub(super) fn accept(&mut self, rule: &Arc<str>) {
+    pub(super) fn release(&mut self, rule: &Arc<str>) {
         if let Some(hold) = self.rules.get_mut(rule) {
             hold.guard.overrule();
         }
         if self.with_lost_export.contains(rule) {
-            self.going_on.insert(Arc::clone(rule));
+            self.released_rules.insert(Arc::clone(rule));
         }
     }
 
-    /// Whether [`Holds::accept`] would change anything for this rule.
-    pub(super) fn keeps(&self, rule: &str) -> bool {
+    /// Whether [`Holds::release`] would change anything for this rule.
+    pub(super) fn can_release(&self, rule: &str) -> bool {
         let has_dropped = self.rules.get(rule).is_some_and(|hold| hold.guard.can_be_overruled());
-        has_dropped || (self.with_lost_export.contains(rule) && !self.going_on.contains(rule))
+        has_dropped || (self.with_lost_export.contains(rule) && !self.released_rules.contains(rule))
     }
 
     /// Notes the rules that select a lost export. Returns those that wait for it.
-    pub(super) fn note_lost(
+    pub(super) fn record_lost_exports(
         &mut self,
         context: &Context<'_>,
         rules: BTreeSet<Arc<str>>,
     ) -> BTreeSet<Arc<str>> {
         if context.known.now {
-            self.going_on.retain(|rule| rules.contains(rule));
+            self.released_rules.retain(|rule| rules.contains(rule));
         }
         self.with_lost_export = rules;
-        &self.with_lost_export - &self.going_on
+        &self.with_lost_export - &self.released_rules
     }
 
     /// The earliest time at which the `hold` or `wait` period of any rule ends.
@@ -219,7 +226,7 @@ impl Holds {
     /// Finds the rules that must not apply a change yet, because their `wait` time is still
     /// running. Such a rule keeps using the exports that it selected before the change. The
     /// returned map holds these exports, with the rule's index as the key.
-    pub(super) fn waiting(
+    pub(super) fn enforce_wait(
         &mut self,
         context: &Context<'_>,
         judged: &[Judged],
@@ -252,7 +259,7 @@ impl Holds {
     /// Enforces the `expect` setting of each rule, which says how many exports the rule should
     /// find. A rule that violates it gets the exports to apply in `earlier`, if it has any.
     /// The rules in `blocked` still lack an export, so their numbers mean nothing yet.
-    pub(super) fn expect(
+    pub(super) fn enforce_expect(
         &mut self,
         context: &Context<'_>,
         judged: &[Judged],
@@ -306,7 +313,10 @@ impl Hold {
             purged: saved.purged,
             former_names: saved.former_names,
             members: saved.members,
-            gathered: Gathered { hides_faults: saved.gathered.is_some(), exports: saved.gathered },
+            gathered: GatherState {
+                is_falling_back: saved.gathered.is_some(),
+                exports: saved.gathered,
+            },
             settled: None,
         }
     }
@@ -380,16 +390,16 @@ fn unapplied<'e>(
 
 /// What a rule with `gather` has made its resource from.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Gathered {
+pub(super) struct GatherState {
     /// `None` until the rule has made a resource.
     pub(super) exports: Option<Vec<Arc<Export>>>,
     /// Whether the rule fails with the present exports. Only then are `exports` saved.
-    pub(super) hides_faults: bool,
+    pub(super) is_falling_back: bool,
 }
 
-impl Gathered {
+impl GatherState {
     /// The exports that the rule has instead of the present ones.
     pub(super) fn kept(&self) -> Option<&Vec<Arc<Export>>> {
-        if self.hides_faults { self.exports.as_ref() } else { None }
+        if self.is_falling_back { self.exports.as_ref() } else { None }
     }
 }

@@ -107,7 +107,7 @@ impl Judgements {
 }
 
 /// The exports, grouped by what the collect rules decided about them.
-pub(super) struct Sorted {
+pub(super) struct GroupedExports {
     pub(super) candidates: Vec<Candidate>,
     pub(super) held: Vec<HeldExport>,
     /// The exports that are encrypted and addressed only to other hosts. They are not in the list
@@ -119,20 +119,20 @@ pub(super) struct Sorted {
     pub(super) gathered: Vec<Vec<Arc<Export>>>,
 }
 
-impl Sorted {
+impl GroupedExports {
     /// Groups the exports by what the rules decided. Some exports become resources of their own.
     /// Others are combined into one resource (`gather`), and the rest are not applied.
     ///
     /// The settings `wait` and `expect` of a rule can delay a change. During the delay, this
     /// function uses the rule's earlier decisions from `waiting`, and ignores its current decisions
     /// in `judged`.
-    pub(super) fn of(
+    pub(super) fn group_by_verdict(
         rules: usize,
         me: &ThisHost,
         judged: &[Judged],
         waiting: &BTreeMap<usize, Vec<Judged>>,
     ) -> Self {
-        let mut sorted = Sorted {
+        let mut sorted = GroupedExports {
             candidates: Vec::new(),
             held: Vec::new(),
             sealed_for_others: Vec::new(),
@@ -165,8 +165,8 @@ impl Sorted {
                 // An excluded export (XC14), such as one that the policy denies, always goes into
                 // `held`. This matters for a rule with `gone: freeze`. Such a rule keeps managing a
                 // resource that it no longer collects, but must not keep an excluded one.
-                // `last_set::freeze` finds exclusions only in the list `held`, so it would miss an
-                // exclusion in `sealed_for_others`.
+                // `last_set::keep_frozen_resources` finds exclusions only in the list `held`, so it
+                // would miss an exclusion in `sealed_for_others`.
                 let is_for_others = reason.code != ReasonCode::Xc14
                     && matches!(export.content, Content::Sealed(_))
                     && !is_among(&export.to, &me.host, &me.labels);

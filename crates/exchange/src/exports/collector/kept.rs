@@ -83,14 +83,15 @@ impl Leftover {
             return None;
         }
 
-        let purged = &context.occupied().purged;
+        let purged = &context.occupied().purging_directories;
         let is_purged = |subject: &Subject| match subject {
             Subject::Path(path) | Subject::Part(path, _) => {
                 path.ancestors().any(|above| purged.contains_key(above))
             }
             Subject::Thing(..) => false,
         };
-        let is_below_purge = Subject::of(&id, &made.fields, &made.built).iter().any(is_purged);
+        let is_below_purge =
+            Subject::managed_by(&id, &made.fields, &made.built).iter().any(is_purged);
         Some(Leftover { id, cause: KeepCause::LeftInPlace, is_below_purge })
     }
 }
@@ -102,7 +103,7 @@ pub(super) fn is_never_dropped(context: &Context<'_>, rule: &Rule, verdict: &Ver
 }
 
 impl Leftovers {
-    pub(super) fn note(&mut self, context: &Context<'_>, withdrawn: &[Judged]) {
+    pub(super) fn record_withdrawals(&mut self, context: &Context<'_>, withdrawn: &[Judged]) {
         for (export, verdicts) in withdrawn {
             let mut leftovers = Vec::new();
             for verdict in verdicts.iter() {
@@ -147,7 +148,7 @@ pub fn selecting_rules(input: Input<'_>) -> Vec<SelectingRule> {
     collector.compile_rules(Duration::ZERO, &input);
     let program = collector.program_here(input.program);
     let context =
-        Context::new(Duration::ZERO, &input, &program, &collector.rules, &collector.local);
+        Context::new(Duration::ZERO, &input, &program, &collector.rules, &collector.local_index);
 
     let mut all = Vec::new();
     for export in input.exports {
@@ -176,7 +177,8 @@ impl Collector {
         {
             return Some(KeepCause::StillLive);
         }
-        if let Some((_, _, cause)) = self.holds.kept().find(|(_, kept, _)| kept.address == *export)
+        if let Some((_, _, cause)) =
+            self.holds.kept_exports().find(|(_, kept, _)| kept.address == *export)
         {
             return Some(cause);
         }
@@ -191,7 +193,7 @@ impl Collector {
             // The entries of these rules are known by their addresses.
             if !rule.covers(&export.channel, &export.kind)
                 || delays().any(|delay| matches!(delay.cause, DelayCause::Frozen(_)))
-                || self.holds.kept().any(|(keeping, ..)| *keeping == *name)
+                || self.holds.kept_exports().any(|(keeping, ..)| *keeping == *name)
             {
                 continue;
             }

@@ -21,7 +21,7 @@ use quorate_kinds::kind::{self, Kind, Power};
 /// Returns the resources in the running graph that this rule has collected. The caller can then
 /// keep these resources in the next graph, for example after their exports have disappeared. The
 /// result omits resources that are being removed or are no longer permitted.
-pub(super) fn last_set(context: &Context<'_>, rule: &Arc<CompiledRule>) -> Vec<Candidate> {
+pub(super) fn running_resources(context: &Context<'_>, rule: &Arc<CompiledRule>) -> Vec<Candidate> {
     let its = |one: &&Collected| {
         // A gathered resource may still carry the rule's earlier name.
         let is_gathered = rule.declared.gather.as_ref().is_some_and(|gather| gather.id == one.id);
@@ -94,7 +94,7 @@ pub(super) fn permits(rule: &CompiledRule, kind: &Kind, one: &Collected) -> bool
 /// - The path is forbidden (XC04).
 /// - The rule lacks an `allow` entry (XC06).
 /// - The export is excluded, for example by the export policy (XC14).
-pub(super) fn freeze(
+pub(super) fn keep_frozen_resources(
     context: &Context<'_>,
     held: [&[HeldExport]; 2],
     candidates: &mut Vec<Candidate>,
@@ -106,9 +106,9 @@ pub(super) fn freeze(
         };
         held.into_iter().flatten().filter(refusal).any(|held| held.id == one.id)
     };
-    for rule in context.rules.full().filter(|rule| rule.declared.gone == Gone::Freeze) {
+    for rule in context.rules.full_rules().filter(|rule| rule.declared.gone == Gone::Freeze) {
         let there: BTreeSet<ResourceId> = candidates.iter().map(|one| one.id.clone()).collect();
-        let last = last_set(context, rule).into_iter();
+        let last = running_resources(context, rule).into_iter();
         let frozen =
             Vec::from_iter(last.filter(|one| !there.contains(&one.id) && !is_refused(one)));
         if !frozen.is_empty() {

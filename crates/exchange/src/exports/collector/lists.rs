@@ -36,7 +36,7 @@ pub struct CollectedList {
 }
 
 /// Updates the members of each rule, and returns the lists to which several hosts belong.
-pub(super) fn follow(
+pub(super) fn update_members(
     context: &Context<'_>,
     judged: &[Judged],
     holds: &mut Holds,

@@ -56,7 +56,7 @@ impl Message {
     }
 
     /// Reports an export that is not applied.
-    pub(super) fn of(held: &HeldExport) -> Self {
+    pub(super) fn for_held_export(held: &HeldExport) -> Self {
         Message {
             text: held.message.clone(),
             kind: kind_of(held.code),
@@ -73,7 +73,7 @@ pub(super) fn accept_command(rule: &str) -> String {
 }
 
 /// Returns the texts of the messages, and the problems that they report.
-pub(super) fn split(messages: Vec<Message>) -> (Vec<String>, Problems) {
+pub(super) fn into_texts_and_problems(messages: Vec<Message>) -> (Vec<String>, Problems) {
     let mut texts = Vec::with_capacity(messages.len());
     let mut problems = Problems::default();
     for Message { text, kind, template_failure, gather_failure } in messages {
@@ -138,7 +138,7 @@ collect:
             (Message::new(ReasonCode::Xc13, "encrypted for other hosts"), 0),
             (Message::new(ReasonCode::Xc14, "excluded"), 0),
         ] {
-            let (texts, problems) = split(vec![message]);
+            let (texts, problems) = into_texts_and_problems(vec![message]);
             assert_eq!(problems.count, count, "{texts:?}");
         }
     }

@@ -91,7 +91,7 @@ pub struct Collector {
     compiled_for: Option<(ThisHost, Arc<OperatorSettings>)>,
     /// The part of the graph file that applies on this host. `None` if the whole file applies.
     program_here: Option<Arc<Program>>,
-    local: Arc<LocalIndex>,
+    local_index: Arc<LocalIndex>,
     rules: Arc<Rules>,
 
     /// The cached verdicts on each export.
@@ -146,8 +146,8 @@ impl Collector {
         let mut applied = Cow::Borrowed(input.applied);
         let has_recompiled = self.compile_rules(now, &input);
         if has_recompiled {
-            removal::follow_renames(&self.rules, &self.holds, applied.to_mut());
-            removal::follow_renames(&self.rules, &self.holds, &mut self.pending_removals);
+            removal::update_rule_names(&self.rules, &self.holds, applied.to_mut());
+            removal::update_rule_names(&self.rules, &self.holds, &mut self.pending_removals);
         }
         let input = Input { applied: &applied, ..input };
 
@@ -160,7 +160,7 @@ impl Collector {
             next_step_at: self.holds.next_step_at(now),
             is_waiting: self.delays.iter().any(RuleDelay::is_work),
             guards: self.holds.to_save(),
-            pending_removals: removal::pending(
+            pending_removals: removal::removals_to_save(
                 &input.program.collect,
                 &collection.resources,
                 &self.pending_removals,
@@ -173,15 +173,15 @@ impl Collector {
     fn note_events_since_last_step(&mut self, now: Duration, input: &Input<'_>) {
         self.pending_removals.retain(|removal| !input.removed.contains(&removal.id));
         for rule in input.accepted {
-            self.holds.accept(rule);
+            self.holds.release(rule);
         }
-        self.holds.expire(now);
+        self.holds.forget_absent_rules(now);
     }
 
     /// Evaluates the rules for each export that has changed, and returns the number of these.
     fn judge_changed_exports(&mut self, now: Duration, input: &Input<'_>) -> usize {
         let program = self.program_here(input.program);
-        let context = &Context::new(now, input, &program, &self.rules, &self.local)
+        let context = &Context::new(now, input, &program, &self.rules, &self.local_index)
             .with_withdrawals(&self.withdrawn, &self.draining);
         let judge = |export: &Export| context.judge(export, &mut Trace::default());
         let (judged_count, mut replaced) = self.judgements.update(input.exports, judge);
@@ -190,18 +190,20 @@ impl Collector {
         // export leaves behind.
         let current = (&*self.rules, &self.judgements);
         match self.discarded.take() {
-            Some((rules, earlier)) => self.former_rules.note((&rules, earlier.all()), current),
-            None => self.former_rules.note((&self.rules, &replaced), current),
+            Some((rules, earlier)) => {
+                self.former_rules.record_deselections((&rules, earlier.all()), current)
+            }
+            None => self.former_rules.record_deselections((&self.rules, &replaced), current),
         }
         replaced.retain(|(export, _)| self.judgements.find(&export.address).is_none());
-        self.leftovers.note(context, &replaced);
+        self.leftovers.record_withdrawals(context, &replaced);
         judged_count
     }
 
     /// Turns the verdicts into resources, and gives each rule its position in the graph.
     fn make_resources(&mut self, now: Duration, input: &Input<'_>) -> Collection {
         let program = self.program_here(input.program);
-        let context = &Context::new(now, input, &program, &self.rules, &self.local)
+        let context = &Context::new(now, input, &program, &self.rules, &self.local_index)
             .with_withdrawals(&self.withdrawn, &self.draining);
         let verdicts = self.judgements.all();
         let Resolution { mut collection, results, mut delays } = resolve_verdicts(
@@ -214,10 +216,10 @@ impl Collector {
 
         // A delay that the last step had too keeps its start time.
         for delay in &mut delays {
-            delay.continue_from(&self.delays);
+            delay.inherit_start_time(&self.delays);
         }
         self.delays = delays;
-        self.lists = lists::follow(context, verdicts, &mut self.holds);
+        self.lists = lists::update_members(context, verdicts, &mut self.holds);
         self.leftovers.may_purge = !collection.is_withheld;
 
         let resources = &collection.resources;
@@ -246,7 +248,7 @@ impl Collector {
                 Cow::Borrowed(_) => None,
                 Cow::Owned(part) => Some(Arc::new(part)),
             };
-            self.local = Arc::default();
+            self.local_index = Arc::default();
         }
         let policy = if changed.policy {
             Arc::new(compile_policy(&input.site.policy))
@@ -263,12 +265,12 @@ impl Collector {
 
         // An edited or renamed rule inherits the state of its earlier version.
         if has_new_program {
-            let declared: Vec<_> = rules.full().map(|rule| &rule.declared).collect();
-            let earlier_names = self.holds.follow(&declared, now);
-            self.first_results.follow(&declared, &earlier_names);
+            let declared: Vec<_> = rules.full_rules().map(|rule| &rule.declared).collect();
+            let earlier_names = self.holds.carry_over_to(&declared, now);
+            self.first_results.carry_over_to(&declared, &earlier_names);
         }
         self.rules = Arc::new(rules);
-        self.holds.rules_changed();
+        self.holds.note_rules_changed();
         true
     }
 
@@ -292,8 +294,8 @@ impl Collector {
     /// Whether this rule is holding back an update, because more exports have disappeared than
     /// `expect` allows, or because an export has no usable version. An operator can release the
     /// update with `quorate collect accept`.
-    pub fn holds(&self, rule: &str) -> bool {
-        self.holds.keeps(rule)
+    pub fn is_holding_back(&self, rule: &str) -> bool {
+        self.holds.can_release(rule)
     }
 
     /// The changes that the rules have held back in the last step.
@@ -323,7 +325,7 @@ impl Collector {
 
     /// The earlier exports that the rules keep applying.
     pub fn kept_exports(&self) -> impl Iterator<Item = &Arc<Export>> {
-        self.holds.kept().map(|(_, export, _)| export)
+        self.holds.kept_exports().map(|(_, export, _)| export)
     }
 
     /// The part of the graph file that applies on this host. Resources and rules that are

@@ -20,7 +20,7 @@ pub(super) struct Occupied {
     /// For each file, the resources that manage a part of it, each with the name of its part.
     parts: BTreeMap<PathBuf, Vec<(ResourceId, String)>>,
     /// The directories with `purge`.
-    pub(super) purged: BTreeMap<PathBuf, ResourceId>,
+    pub(super) purging_directories: BTreeMap<PathBuf, ResourceId>,
     /// The managed objects other than paths, such as the store key of a `kv` resource.
     things: BTreeSet<Subject>,
 }
@@ -43,7 +43,7 @@ impl Subject {
     /// Returns what the resource manages, for example a file or one line of a file. To learn the
     /// path, the function has to construct the resource from the fields. If the cache `built`
     /// already holds the resource, the function uses the cached resource.
-    pub(super) fn of(id: &ResourceId, fields: &Fields, built: &Built) -> Vec<Subject> {
+    pub(super) fn managed_by(id: &ResourceId, fields: &Fields, built: &Built) -> Vec<Subject> {
         let Some(kind) = kind::find(id.kind()) else { return Vec::new() };
         let path = match built.of(fields) {
             Some(built) => built.hints().path,
@@ -85,14 +85,14 @@ impl Occupied {
             if resource.id.kind() != names::PUPPET {
                 occupied.fields.insert(resource.id.clone(), resource.fields.clone());
             }
-            for subject in Subject::of(&resource.id, &resource.fields, &resource.built) {
+            for subject in Subject::managed_by(&resource.id, &resource.fields, &resource.built) {
                 match subject {
                     Subject::Part(path, part) => {
                         occupied.parts.entry(path).or_default().push((resource.id.clone(), part));
                     }
                     Subject::Path(path) => {
                         if resource.fields.get("purge") == Some(&Value::Bool(true)) {
-                            occupied.purged.insert(path.clone(), resource.id.clone());
+                            occupied.purging_directories.insert(path.clone(), resource.id.clone());
                         }
                         occupied.targets.entry(path).or_insert_with(|| resource.id.clone());
                     }

@@ -18,7 +18,7 @@ pub(super) const EDGES_MAX: usize = 100_000;
 
 /// Adds the edges of all rules. If the edges of a rule would create a cycle, the result omits the
 /// resources that this rule collected.
-pub(super) fn apply(
+pub(super) fn add_edges_unless_cyclic(
     context: &Context<'_>,
     mut resources: Vec<Collected>,
     messages: &mut Vec<Message>,
@@ -68,12 +68,12 @@ pub(super) fn apply(
 
 /// Builds the graph edges that the collect rules declare with `before`, `after` and `notify`. The
 /// caller must already have checked these edges for cycles.
-pub(super) fn of(rules: &Rules, resources: &[Collected]) -> Vec<EdgeSpec> {
+pub(super) fn edges_of_rules(rules: &Rules, resources: &[Collected]) -> Vec<EdgeSpec> {
     full(rules).flat_map(|rule| of_rule(rule, resources)).collect()
 }
 
 fn full(rules: &Rules) -> impl Iterator<Item = &FullRule> {
-    rules.full().map(|rule| &*rule.declared)
+    rules.full_rules().map(|rule| &*rule.declared)
 }
 
 fn references(rule: &FullRule) -> impl Iterator<Item = &Reference> {

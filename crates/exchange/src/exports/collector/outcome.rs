@@ -51,6 +51,12 @@ pub enum ReasonCode {
 }
 
 impl ReasonCode {
+    // Names for the codes on which decisions depend.
+    pub(crate) const TEMPLATE_FAILED: Self = ReasonCode::Xc05;
+    pub(crate) const INVALID_EXPORT: Self = ReasonCode::Xc07;
+    pub(crate) const CANNOT_DECRYPT: Self = ReasonCode::Xc13;
+    pub(crate) const EXCLUDED: Self = ReasonCode::Xc14;
+
     /// The numeric part of the code, such as 5 for `XC05`.
     fn number(self) -> u8 {
         match self {

@@ -36,7 +36,7 @@ pub(super) fn place_rules(
     first_results: &mut FirstResults,
 ) -> Vec<RulePlace> {
     let mut places = Vec::new();
-    for rule in context.rules.full().map(|rule| &rule.declared) {
+    for rule in context.rules.full_rules().map(|rule| &rule.declared) {
         let kinds = match &rule.gather {
             Some(gather) => vec![gather.id.kind().to_owned()],
             None => rule.kinds.clone(),
@@ -88,7 +88,7 @@ pub(super) fn implied_edges(
         resources.iter().filter_map(|resource| resource.rule.as_ref()).collect();
 
     let mut edges = ImpliedEdges::default();
-    for rule in context.rules.full().map(|rule| &rule.declared) {
+    for rule in context.rules.full_rules().map(|rule| &rule.declared) {
         if !rules_with_resources.contains(&rule.id) {
             edges.ordering.extend(edges_across_empty_rule(context, rule, resources));
         }
@@ -113,7 +113,7 @@ fn edges_across_empty_rule(
 
     // Other rules become its neighbours by naming it.
     let this_rule = Reference::Rule(rule.id.clone());
-    for other in context.rules.full().map(|other| &other.declared) {
+    for other in context.rules.full_rules().map(|other| &other.declared) {
         if other.before.contains(&this_rule) || other.notify.contains(&this_rule) {
             predecessors.extend(resources_of_rule(&other.id, resources));
         }
@@ -143,8 +143,8 @@ fn edges_from_purging_directories(
 ) -> Vec<(ResourceId, ResourceId)> {
     // When a directory deletes a file, the rule no longer has that file. So the rule remembers
     // every directory that has ever contained one of its files.
-    let purging = &context.occupied().purged;
-    let remembered = holds.purged_directories(rule);
+    let purging = &context.occupied().purging_directories;
+    let remembered = holds.purging_directories_mut(rule);
     let may_find_more = purging.keys().any(|directory| !remembered.contains(directory));
     if may_find_more {
         remember_purging_directories(context, rule, resources, remembered);
@@ -165,12 +165,12 @@ fn remember_purging_directories(
     resources: &[Collected],
     remembered: &mut BTreeSet<PathBuf>,
 ) {
-    let purging = &context.occupied().purged;
+    let purging = &context.occupied().purging_directories;
     for resource in resources.iter().chain(context.applied) {
         if resource.rule.as_ref() != Some(&rule.id) {
             continue;
         }
-        for subject in Subject::of(&resource.id, &resource.fields, &resource.built) {
+        for subject in Subject::managed_by(&resource.id, &resource.fields, &resource.built) {
             if let Subject::Path(path) | Subject::Part(path, _) = subject
                 && let Some(directory) = path.ancestors().find(|above| purging.contains_key(*above))
             {

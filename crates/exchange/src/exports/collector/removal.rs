@@ -44,7 +44,7 @@ use quorate_template::{CollectRule, FullRule};
 /// function drops obsolete entries from `pending`. For example, a removal is obsolete if the
 /// resource is exported again. The rules in `guarded` hold back a change without knowing their
 /// earlier exports, so they remove nothing.
-pub(super) fn remove(
+pub(super) fn add_removals(
     context: &Context<'_>,
     held: &[HeldExport],
     guarded: &BTreeSet<Arc<str>>,
@@ -65,7 +65,7 @@ pub(super) fn remove(
     if left.is_empty() {
         return;
     }
-    let subjects = |one: &Collected| Subject::of(&one.id, &one.fields, &one.built);
+    let subjects = |one: &Collected| Subject::managed_by(&one.id, &one.fields, &one.built);
     let taken: BTreeSet<Subject> = resources.iter().flat_map(subjects).collect();
     for one in left {
         let its = subjects(&one);
@@ -80,7 +80,7 @@ pub(super) fn remove(
 
 /// Lets each renamed rule remove what it has collected under its earlier name. Without a directory
 /// of its own, the rule may be an unrelated one.
-pub(super) fn follow_renames(rules: &Rules, holds: &Holds, resources: &mut [Collected]) {
+pub(super) fn update_rule_names(rules: &Rules, holds: &Holds, resources: &mut [Collected]) {
     for rule in removing(rules).filter(|rule| rule.fence.is_some()) {
         let is_former = |name: &str| holds.was_called(&rule.declared.id, name);
         for one in resources.iter_mut().filter(|one| one.rule.as_deref().is_some_and(is_former)) {
@@ -95,7 +95,7 @@ fn removes(rule: &FullRule) -> bool {
 }
 
 fn removing(rules: &Rules) -> impl Iterator<Item = &Arc<CompiledRule>> {
-    rules.full().filter(|rule| removes(&rule.declared))
+    rules.full_rules().filter(|rule| removes(&rule.declared))
 }
 
 /// Handles a resource that is in the running graph, but is no longer collected. Returns the
@@ -242,7 +242,7 @@ fn removal(
 /// reach the disk.
 ///
 /// The parameter `before` is the previous list. Its unfinished removals stay in the result.
-pub(super) fn pending(
+pub(super) fn removals_to_save(
     rules: &[CollectRule],
     collected: &[Collected],
     before: &[Collected],

@@ -7,14 +7,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::awaited::Waits;
+use super::awaited::WaitingRules;
 use super::context::Context;
 use super::delays::{DelayCause, RuleDelay};
 use super::export::Candidate;
 use super::first_results::RuleResult;
 use super::gather::{self, KeptTemplates};
 use super::hold::Holds;
-use super::judgements::{Judged, Sorted};
+use super::judgements::{GroupedExports, Judged};
 use super::messages::{self, Message};
 use super::outcome::{Collection, HeldExport, KeptHosts};
 use super::{conflicts, last_set, order, removal};
@@ -54,18 +54,19 @@ pub(super) fn resolve_verdicts(
 fn keep_applied_resources(context: &Context<'_>, policy_error: &str) -> Resolution {
     let mut messages = context.rules.messages.clone();
     messages.push(Message::unreadable_policy(policy_error));
-    let (messages, problems) = messages::split(messages);
+    let (messages, problems) = messages::into_texts_and_problems(messages);
 
     let resources = context.applied.to_vec();
     let collection = Collection {
-        edges: order::of(context.rules, &resources),
+        edges: order::edges_of_rules(context.rules, &resources),
         resources,
         messages,
         problems,
         is_withheld: true,
         ..Collection::default()
     };
-    let results = context.rules.full().map(|rule| (rule.declared.id.clone(), RuleResult::Held));
+    let results =
+        context.rules.full_rules().map(|rule| (rule.declared.id.clone(), RuleResult::Held));
     Resolution { collection, results: results.collect(), delays: Vec::new() }
 }
 
@@ -74,18 +75,18 @@ fn keep_applied_resources(context: &Context<'_>, policy_error: &str) -> Resoluti
 struct Draft {
     candidates: Vec<Candidate>,
     held: Vec<HeldExport>,
-    /// See [`Sorted::sealed_for_others`].
+    /// See [`GroupedExports::sealed_for_others`].
     sealed_for_others: Vec<HeldExport>,
-    /// See [`Sorted::unselected`].
+    /// See [`GroupedExports::unselected`].
     unselected: Vec<HeldExport>,
     /// See [`Collection::outdated`].
     outdated: Vec<ResourceId>,
     kept_hosts: KeptHosts,
     messages: Vec<Message>,
     delays: Vec<RuleDelay>,
-    /// See [`Waits::blocked`].
+    /// See [`WaitingRules::blocked`].
     blocked_rules: RuleNames,
-    /// See [`Waits::busy`].
+    /// See [`WaitingRules::busy`].
     busy_rules: RuleNames,
     /// The rules that hold back a change until exports return or an operator acts.
     held_rules: RuleNames,
@@ -98,8 +99,8 @@ struct Draft {
 impl Draft {
     /// Finds the rules that must wait for an export that this host cannot use yet.
     fn note_awaited_exports(&mut self, context: &Context<'_>, holds: &mut Holds) {
-        let waits = Waits::of(context, &holds.going_on, &mut self.messages);
-        self.held_rules = holds.note_lost(context, waits.with_lost_export);
+        let waits = WaitingRules::find(context, &holds.released_rules, &mut self.messages);
+        self.held_rules = holds.record_lost_exports(context, waits.with_lost_export);
         self.lacks_export = !self.held_rules.is_empty() || !waits.blocked.is_empty();
 
         for (rules, cause) in [
@@ -125,14 +126,20 @@ impl Draft {
     ) {
         // `wait` and `expect` can each make a rule keep its earlier exports. `wait` comes first,
         // because `expect` counts the exports that the rule is about to apply.
-        let mut earlier = holds.waiting(context, judged, &mut self.delays);
-        let violations =
-            holds.expect(context, judged, &self.blocked_rules, &mut earlier, &mut self.delays);
+        let mut earlier = holds.enforce_wait(context, judged, &mut self.delays);
+        let violations = holds.enforce_expect(
+            context,
+            judged,
+            &self.blocked_rules,
+            &mut earlier,
+            &mut self.delays,
+        );
         for violation in violations.iter().filter(|violation| violation.applied.is_none()) {
             self.guarded_rules.insert(Arc::clone(violation.rule()));
         }
 
-        let sorted = Sorted::of(context.rules.all.len(), context.me, judged, &earlier);
+        let sorted =
+            GroupedExports::group_by_verdict(context.rules.all.len(), context.me, judged, &earlier);
         self.candidates = sorted.candidates;
         self.held = sorted.held;
         self.sealed_for_others = sorted.sealed_for_others;
@@ -157,7 +164,12 @@ impl Draft {
 
         // `gone: freeze` comes last, because it keeps only resources that have no candidate.
         let not_applied = [self.held.as_slice(), &self.unselected];
-        last_set::freeze(context, not_applied, &mut self.candidates, &mut self.delays);
+        last_set::keep_frozen_resources(
+            context,
+            not_applied,
+            &mut self.candidates,
+            &mut self.delays,
+        );
     }
 
     /// Settles the conflicts among the candidates, and adds the removals and the edges.
@@ -168,23 +180,31 @@ impl Draft {
     ) -> Resolution {
         let Draft { mut candidates, mut held, mut messages, .. } = self;
         candidates.sort_by(|left, right| (&left.id, &left.from).cmp(&(&right.id, &right.from)));
-        let (mut resources, has_open_conflict) = conflicts::settle(context, candidates, &mut held);
+        let (mut resources, has_open_conflict) =
+            conflicts::pick_winners(context, candidates, &mut held);
 
         // A held export can prevent the removal of a resource of the same kind and host. An export
         // that is encrypted for other hosts must not do that, so it joins `held` only afterwards.
-        removal::remove(context, &held, &self.guarded_rules, pending_removals, &mut resources);
+        removal::add_removals(
+            context,
+            &held,
+            &self.guarded_rules,
+            pending_removals,
+            &mut resources,
+        );
         held.extend(self.sealed_for_others);
-        let (resources, edges) = order::apply(context, resources, &mut messages);
+        let (resources, edges) = order::add_edges_unless_cyclic(context, resources, &mut messages);
 
         // The exports that no rule would select are listed, but get no message.
-        messages.extend(held.iter().map(Message::of));
+        messages.extend(held.iter().map(Message::for_held_export));
         held.extend(self.unselected);
         held.sort();
 
-        messages.extend(context.rules.full().filter_map(|rule| Message::template_warning(rule)));
+        messages
+            .extend(context.rules.full_rules().filter_map(|rule| Message::template_warning(rule)));
         messages.sort();
         messages.dedup();
-        let (messages, mut problems) = messages::split(messages);
+        let (messages, mut problems) = messages::into_texts_and_problems(messages);
         problems.held_rules = self.held_rules.len();
 
         // A guard that has its earlier exports still manages their files, so a purge is safe.
@@ -215,7 +235,7 @@ fn rule_results(
     held: &RuleNames,
 ) -> BTreeMap<Arc<str>, RuleResult> {
     let mut results = BTreeMap::new();
-    for rule in context.rules.full().map(|rule| &rule.declared) {
+    for rule in context.rules.full_rules().map(|rule| &rule.declared) {
         if !context.known.once || busy.contains(&rule.id) {
             continue;
         }

@@ -58,14 +58,14 @@ impl Rules {
     }
 
     fn reuse_or_compile(&self, rule: &Arc<FullRule>) -> Result<Arc<CompiledRule>, String> {
-        match self.full().find(|compiled| compiled.is_of(rule)) {
+        match self.full_rules().find(|compiled| compiled.is_of(rule)) {
             Some(compiled) => Ok(Arc::clone(compiled)),
             None => CompiledRule::new(rule).map(Arc::new),
         }
     }
 
     /// The rules in the full form.
-    pub(super) fn full(&self) -> impl Iterator<Item = &Arc<CompiledRule>> {
+    pub(super) fn full_rules(&self) -> impl Iterator<Item = &Arc<CompiledRule>> {
         self.all.iter().filter_map(|rule| match rule {
             Rule::Full(rule) => Some(rule),
             Rule::Mgmt(_) => None,

@@ -63,7 +63,7 @@ pub fn explain_each(input: Input<'_>, delays: &[RuleDelay], take: impl FnMut(Exp
     let mut collector = Collector::default();
     let collection = collector.step(Duration::ZERO, input);
     let program = collector.program_here(input.program);
-    let Collector { rules, local, delays: own_delays, .. } = &collector;
+    let Collector { rules, local_index: local, delays: own_delays, .. } = &collector;
     let context = Context::new(Duration::ZERO, &input, &program, rules, local);
     // Index the resources by kind and name. A search through all resources for each export would
     // take quadratic time.

@@ -36,18 +36,18 @@ impl fmt::Debug for BodyFilter {
 /// export's record. This host fetches each body separately.
 #[derive(Debug, Default)]
 pub(super) struct Bodies {
-    pub(super) wanting: Option<BodyFilter>,
+    pub(super) filter: Option<BodyFilter>,
     fetched: BTreeMap<String, Content>,
 }
 
 impl Bodies {
     /// The fields of a large export are stored outside the export's record. If this host needs the
     /// fields and has already fetched them, this function copies the cached fields into the record.
-    pub(super) fn read(&self, mut known: StoredRecord) -> StoredRecord {
+    pub(super) fn fill_in_fields(&self, mut known: StoredRecord) -> StoredRecord {
         let Some(body) = &known.body else { return known };
-        let wanted = self.wanting.as_ref().is_some_and(|wanting| wanting.wants(&known.export));
+        let wanted = self.filter.as_ref().is_some_and(|filter| filter.wants(&known.export));
         let fetched = self.fetched.get(&body.digest).filter(|_| wanted);
-        known.waits = wanted && fetched.is_none();
+        known.is_downloading = wanted && fetched.is_none();
         let content = match (fetched.cloned(), &known.seal) {
             (None, _) => body.unread(),
             (Some(Content::Fields(fields)), Some(seal)) => seal.content(fields),
@@ -63,7 +63,7 @@ impl Bodies {
 
     /// Caches a fetched body under its digest. The parameter `content` holds either the export's
     /// fields or an error.
-    pub(super) fn keep(&mut self, digest: &str, content: Content) {
+    pub(super) fn insert(&mut self, digest: &str, content: Content) {
         self.fetched.insert(digest.to_owned(), content);
     }
 

@@ -27,7 +27,7 @@ pub(super) struct StoredRecord {
     /// Whether the local agent still has to fetch the export's fields. This can be true only for a
     /// large export, whose fields are stored separately. The flag is false if the agent does not
     /// need the fields.
-    pub(super) waits: bool,
+    pub(super) is_downloading: bool,
 }
 
 impl StoredRecord {
@@ -44,6 +44,14 @@ struct Total {
     count: usize,
     /// The number of records that this agent cannot read. The field `sum` does not include them.
     unreadable: usize,
+}
+
+/// A host's publisher record.
+#[derive(Debug)]
+pub(super) struct StoredPublisher {
+    /// `None` if the record cannot be read.
+    pub(super) decoded: Option<Publisher>,
+    pub(super) revision: i64,
 }
 
 #[derive(Debug, Default)]
@@ -65,7 +73,7 @@ pub(super) struct Host {
     /// The host's exports that are currently in use. They are replaced only when all records of a
     /// newer version have arrived.
     settled: BTreeMap<Address, StoredRecord>,
-    pub(super) publisher: Option<(Option<Publisher>, i64)>,
+    pub(super) publisher: Option<StoredPublisher>,
     pub(super) present: Option<Present>,
     /// The etcd leases for the host's exports. Each lease keeps exports alive for a limited time
     /// after the host stops. The map key is that time in seconds. For example, all exports with a
@@ -77,14 +85,14 @@ pub(super) struct Host {
     pub(super) decommissioned: bool,
     /// If true, the records that have arrived so far count as complete, even if they do not match
     /// the host's checksums. The flag is cleared when a record changes.
-    pub(super) accepted: bool,
+    pub(super) counts_as_complete: bool,
     /// Whether the local agent has received all of the host's latest exports. See
     /// [`Self::is_complete`].
     pub(super) has_all_records: bool,
-    /// The host's state at the last call of [`Self::settle`], for example whether it was online.
+    /// The host's state at the last call of [`Self::adopt_complete_records`], for example whether it was online.
     /// When this state changes, all exports of the host must be checked again for expiry.
     shown: Shown,
-    /// The checksum that [`Summary`] last recorded for this exporting host. The summary keeps a
+    /// The checksum that [`Overview`] last recorded for this exporting host. The summary keeps a
     /// total of all hosts' checksums. To update the total, the summary subtracts this value and
     /// adds the host's new checksum.
     pub(super) counted: Option<Sum>,
@@ -101,8 +109,8 @@ struct Shown {
 }
 
 impl Host {
-    pub(super) fn set(&mut self, address: Address, known: Option<StoredRecord>) {
-        self.accepted = false;
+    pub(super) fn set_record(&mut self, address: Address, known: Option<StoredRecord>) {
+        self.counts_as_complete = false;
         if known.as_ref().is_some_and(|known| known.body.is_some()) {
             self.with_body.insert(address.clone());
         } else {
@@ -111,7 +119,7 @@ impl Host {
         let slot = address.topic().to_string();
         if let Some(known) = &known {
             *self.generations.entry(known.generation).or_default() += 1;
-            self.waiting += usize::from(known.waits);
+            self.waiting += usize::from(known.is_downloading);
             let total = self.totals.entry(slot.clone()).or_default();
             total.count += 1;
             match known.sum() {
@@ -130,7 +138,7 @@ impl Host {
     }
 
     fn forget(&mut self, slot: &str, old: &StoredRecord) {
-        self.waiting -= usize::from(old.waits);
+        self.waiting -= usize::from(old.is_downloading);
         if let Some(count) = self.generations.get_mut(&old.generation) {
             *count -= 1;
             if *count == 0 {
@@ -151,7 +159,7 @@ impl Host {
 
     /// Forgets the exports in topics that the local agent no longer watches. The parameter `slots`
     /// lists the topics (pairs of channel and kind) that are still watched.
-    pub(super) fn drop_settled(&mut self, slots: &BTreeSet<ExportTopic>) {
+    pub(super) fn forget_other_topics(&mut self, slots: &BTreeSet<ExportTopic>) {
         self.settled.retain(|address, _| slots.contains(&address.topic()));
         self.dirty.retain(|address| slots.contains(&address.topic()));
     }
@@ -159,7 +167,10 @@ impl Host {
     /// Switches to the latest version of the host's exports, if that version has arrived
     /// completely. Returns the [`Address`] of each export that may have appeared, changed or
     /// expired.
-    pub(super) fn settle(&mut self, followed: Option<&BTreeSet<ExportTopic>>) -> BTreeSet<Address> {
+    pub(super) fn adopt_complete_records(
+        &mut self,
+        followed: Option<&BTreeSet<ExportTopic>>,
+    ) -> BTreeSet<Address> {
         let mut affected = BTreeSet::new();
         self.has_all_records = self.is_complete(followed);
         if self.has_all_records {
@@ -188,7 +199,7 @@ impl Host {
     /// its exports for each topic (channel and kind). The received exports must match these
     /// checksums. Topics that this agent does not watch are skipped.
     fn is_complete(&self, followed: Option<&BTreeSet<ExportTopic>>) -> bool {
-        if self.accepted {
+        if self.counts_as_complete {
             return true;
         }
         let closed = self.publisher().map_or(0, |publisher| publisher.generation);
@@ -220,21 +231,21 @@ impl Host {
     }
 
     pub(super) fn publisher(&self) -> Option<&Publisher> {
-        self.publisher.as_ref()?.0.as_ref()
+        self.publisher.as_ref()?.decoded.as_ref()
     }
 
     /// Returns a checksum of the exporting host's state, as the local agent sees it. Returns `None`
-    /// if that host has no [`Publisher`] record in the store. [`Summary`] adds up the checksums of
+    /// if that host has no [`Publisher`] record in the store. [`Overview`] adds up the checksums of
     /// all hosts, so that agents can compare their views. The checksum covers:
     /// - the host's name, and the store revision of its `Publisher` record
     /// - whether the host is online and not decommissioned
     /// - whether all of the host's exports have arrived
     pub(super) fn said(&self, name: &HostName) -> Option<Sum> {
-        let (_, revision) = self.publisher.as_ref()?;
+        let revision = self.publisher.as_ref()?.revision;
         let live = self.session_is_live() && !self.decommissioned;
         Some(convergence::sum_of_set(
             name,
-            *revision,
+            revision,
             [live, self.has_all_records && !self.is_downloading()],
         ))
     }
@@ -247,7 +258,7 @@ impl Host {
         }
     }
 
-    pub(super) fn live(&self, address: &Address) -> Option<&Arc<Export>> {
+    pub(super) fn live_export(&self, address: &Address) -> Option<&Arc<Export>> {
         match self.look_up(address) {
             Lookup::Found(published) if published.is_live => Some(published.export),
             _ => None,
@@ -271,7 +282,7 @@ impl Host {
             life: known.life,
             is_live,
             has_body: known.body.is_some(),
-            is_downloading: known.waits,
+            is_downloading: known.is_downloading,
         })
     }
 
@@ -281,7 +292,7 @@ impl Host {
 
     /// Returns the digest of the [`Body`] of each large export from this host. A body holds the
     /// export's fields, which are stored outside the record.
-    pub(super) fn bodies(&self) -> impl Iterator<Item = &str> {
+    pub(super) fn body_digests(&self) -> impl Iterator<Item = &str> {
         let known = self.with_body.iter().filter_map(|address| self.records.get(address));
         known.filter_map(|known| known.body.as_ref().map(|body| body.digest.as_str()))
     }
@@ -313,7 +324,7 @@ impl From<&StoredRecord> for OwnRecord {
 
 /// A summary of all hosts that the local agent knows about.
 #[derive(Debug, Default)]
-pub(super) struct Summary {
+pub(super) struct Overview {
     /// The hosts that are online, sorted by name.
     pub(super) present: Arc<Vec<HostName>>,
     /// The hosts whose latest exports have not all arrived yet.
@@ -325,9 +336,9 @@ pub(super) struct Summary {
     pub(super) checksum: Sum,
 }
 
-impl Summary {
+impl Overview {
     /// Updates the summary after the data about the host `name` has changed.
-    pub(super) fn note(&mut self, name: &HostName, host: &mut Host) {
+    pub(super) fn update_host(&mut self, name: &HostName, host: &mut Host) {
         let here = host.present.is_some() && !host.decommissioned;
         match (self.present.binary_search(name), here) {
             (Err(at), true) => Arc::make_mut(&mut self.present).insert(at, name.clone()),

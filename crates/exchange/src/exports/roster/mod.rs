@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use self::bodies::Bodies;
-use self::host::{Host, StoredRecord, Summary};
+use self::host::{Host, Overview, StoredPublisher, StoredRecord};
 use super::publish::plan::{OwnRecord, StoredExports};
 use super::records::host::{Presence, Publisher};
 use super::records::keys::{self, Key};
@@ -46,7 +46,7 @@ pub struct Roster {
     live: BTreeMap<Address, Arc<Export>>,
     /// The addresses that [`Roster::take_changes`] has not reported yet.
     changed_exports: BTreeSet<Address>,
-    summary: Summary,
+    overview: Overview,
     bodies: Bodies,
     /// The topics that this agent watches; `None` means all.
     followed: Option<BTreeSet<ExportTopic>>,
@@ -135,9 +135,9 @@ impl Roster {
             let dropped: Vec<Address> =
                 host.records.keys().filter(|address| !is_followed(address)).cloned().collect();
             for address in dropped {
-                host.set(address, None);
+                host.set_record(address, None);
             }
-            host.drop_settled(&topics);
+            host.forget_other_topics(&topics);
             self.changed_hosts.insert(name.clone());
         }
 
@@ -168,7 +168,7 @@ impl Roster {
     /// complete, even if they do not match the host's checksums.
     pub fn accept(&mut self, name: &HostName) -> bool {
         if let Some(host) = self.hosts.get_mut(name) {
-            host.accepted = true;
+            host.counts_as_complete = true;
             self.changed_hosts.insert(name.clone());
         }
         self.update_live_exports()
@@ -182,8 +182,9 @@ impl Roster {
             }
             Some(Key::Publisher(name)) => {
                 let host = self.edit_host(&name);
-                host.publisher = Some((Publisher::decode(&entry.value), entry.revision));
-                host.accepted = false;
+                let decoded = Publisher::decode(&entry.value);
+                host.publisher = Some(StoredPublisher { decoded, revision: entry.revision });
+                host.counts_as_complete = false;
             }
             Some(Key::Presence(name)) => {
                 self.edit_host(&name).present = Some(Present {
@@ -216,7 +217,7 @@ impl Roster {
             digest: decoded.digest,
             body: decoded.body,
             seal: decoded.seal,
-            waits: false,
+            is_downloading: false,
             export: Arc::new(Export {
                 address: address.clone(),
                 content: decoded.content,
@@ -229,13 +230,13 @@ impl Roster {
 
     /// Stores a record, with the fields of its body if this host needs them and has fetched them.
     fn put_record(&mut self, address: Address, record: StoredRecord) {
-        let record = self.bodies.read(record);
-        self.edit_host(&address.from).set(address, Some(record));
+        let record = self.bodies.fill_in_fields(record);
+        self.edit_host(&address.from).set_record(address, Some(record));
     }
 
     fn delete_key(&mut self, key: &str) {
         match keys::parse(key) {
-            Some(Key::Record(address)) => self.edit_host(&address.from).set(address, None),
+            Some(Key::Record(address)) => self.edit_host(&address.from).set_record(address, None),
             Some(Key::Publisher(name)) => self.edit_host(&name).publisher = None,
             Some(Key::Presence(name)) => self.edit_host(&name).present = None,
             Some(Key::Lifetime(name, seconds)) => {
@@ -261,8 +262,8 @@ impl Roster {
         let mut has_changed = false;
         for name in std::mem::take(&mut self.changed_hosts) {
             let Some(host) = self.hosts.get_mut(&name) else { continue };
-            for address in host.settle(self.followed.as_ref()) {
-                let current = host.live(&address);
+            for address in host.adopt_complete_records(self.followed.as_ref()) {
+                let current = host.live_export(&address);
                 let previous = match current {
                     Some(export) => self.live.insert(address.clone(), Arc::clone(export)),
                     None => self.live.remove(&address),
@@ -271,15 +272,15 @@ impl Roster {
                 self.changed_exports.insert(address);
             }
 
-            self.summary.note(&name, host);
+            self.overview.update_host(&name, host);
             if host.is_empty() {
                 self.hosts.remove(&name);
             }
         }
 
         // A fetched body stays in the cache only while a record refers to it.
-        let hosts = self.summary.with_bodies.iter().filter_map(|name| self.hosts.get(name));
-        self.bodies.retain(hosts.flat_map(Host::bodies));
+        let hosts = self.overview.with_bodies.iter().filter_map(|name| self.hosts.get(name));
+        self.bodies.retain(hosts.flat_map(Host::body_digests));
         has_changed
     }
 
@@ -301,8 +302,8 @@ impl Roster {
 // The bodies of large exports.
 impl Roster {
     /// Sets the filter that decides for which exports this host fetches the bodies.
-    pub fn want(&mut self, wanting: BodyFilter) -> bool {
-        self.bodies.wanting = Some(wanting);
+    pub fn want(&mut self, filter: BodyFilter) -> bool {
+        self.bodies.filter = Some(filter);
         self.reread_bodies(|_| true)
     }
 
@@ -311,7 +312,7 @@ impl Roster {
     pub fn missing(&self) -> BTreeMap<String, (HostName, Body)> {
         let mut missing = BTreeMap::new();
         for (address, record) in self.records_with_body() {
-            if record.waits
+            if record.is_downloading
                 && let Some(body) = &record.body
             {
                 missing.insert(body.digest.clone(), (address.from.clone(), body.clone()));
@@ -327,7 +328,7 @@ impl Roster {
 
     /// Stores a fetched body. If the fetch has failed, `content` holds the error instead of fields.
     pub fn add_body(&mut self, digest: &str, content: Content) -> bool {
-        self.bodies.keep(digest, content);
+        self.bodies.insert(digest, content);
         self.reread_bodies(|body| body.digest == digest)
     }
 
@@ -351,7 +352,7 @@ impl Roster {
     }
 
     fn hosts_with_bodies(&self) -> impl Iterator<Item = &Host> {
-        self.summary.with_bodies.iter().filter_map(|name| self.hosts.get(name))
+        self.overview.with_bodies.iter().filter_map(|name| self.hosts.get(name))
     }
 }
 
@@ -376,7 +377,7 @@ impl Roster {
     /// says whether it is online. An online host will write the missing exports later, but an
     /// offline host cannot.
     pub fn incomplete(&self) -> impl Iterator<Item = (&HostName, bool)> {
-        self.summary.incomplete.iter().map(|name| (name, self.present(name).is_some()))
+        self.overview.incomplete.iter().map(|name| (name, self.present(name).is_some()))
     }
 
     /// What the host `name` has in the store, for a [plan](super::publish::plan). The roster knows
@@ -385,7 +386,7 @@ impl Roster {
         let Some(host) = self.hosts.get(name) else { return StoredExports::default() };
         let records = host.records.iter();
         StoredExports {
-            revision: host.publisher.as_ref().map(|(_, revision)| *revision),
+            revision: host.publisher.as_ref().map(|publisher| publisher.revision),
             publisher: host.publisher().cloned(),
             records: records
                 .map(|(address, record)| (address.clone(), OwnRecord::from(record)))
@@ -421,7 +422,7 @@ impl Roster {
     /// online, and whether all exports have arrived. Individual exports are not hashed, so hosts
     /// that watch different topics can still compare their digests.
     pub fn digest(&self) -> String {
-        convergence::digest_of_sets(self.summary.checksum)
+        convergence::digest_of_sets(self.overview.checksum)
     }
 
     /// Whether all records published by `host` have arrived.
@@ -431,7 +432,7 @@ impl Roster {
 
     /// All hosts that are online, sorted by name.
     pub fn present_hosts(&self) -> Arc<Vec<HostName>> {
-        Arc::clone(&self.summary.present)
+        Arc::clone(&self.overview.present)
     }
 }
 

@@ -27,25 +27,25 @@ struct Overdue {
 
 /// The exports whose leases have ended.
 #[derive(Debug, Default)]
-pub(super) struct Grace {
+pub(super) struct GracePeriods {
     overdue: BTreeMap<Address, Overdue>,
     /// The last moment of the last outage.
     outage: Option<Duration>,
 }
 
-impl Grace {
+impl GracePeriods {
     /// Starts the time of an export, unless it is running already.
-    pub(super) fn begin(&mut self, address: &Address, life: Life, now: Duration) {
-        let left = usual(life).max(self.rest_after_outage(life, now));
+    pub(super) fn start(&mut self, address: &Address, life: Life, now: Duration) {
+        let left = usual_grace(life).max(self.rest_after_outage(life, now));
         self.overdue.entry(address.clone()).or_insert(Overdue { life, left });
     }
 
-    pub(super) fn end(&mut self, address: &Address) {
+    pub(super) fn cancel(&mut self, address: &Address) {
         self.overdue.remove(address);
     }
 
     /// Whether hosts may still be on their way back from an outage.
-    pub(super) fn follows_outage(&self, life: Life, now: Duration) -> bool {
+    pub(super) fn is_outage_recent(&self, life: Life, now: Duration) -> bool {
         !self.rest_after_outage(life, now).is_zero()
     }
 
@@ -62,7 +62,7 @@ impl Grace {
     }
 
     /// Counts a time in which the store has worked. Returns the exports whose time is over.
-    pub(super) fn count(&mut self, worked: Duration) -> Vec<Address> {
+    pub(super) fn count_down(&mut self, worked: Duration) -> Vec<Address> {
         let mut over = Vec::new();
         for (address, overdue) in &mut self.overdue {
             overdue.left = overdue.left.saturating_sub(worked);
@@ -78,7 +78,7 @@ impl Grace {
     }
 }
 
-fn usual(life: Life) -> Duration {
+fn usual_grace(life: Life) -> Duration {
     match life {
         _ if life.is_short() => SHORT_GRACE,
         // Older agents replace the lease of a lifetime only when its next renewal is due.

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use self::grace::Grace;
+use self::grace::GracePeriods;
 use super::collector::{AwaitedExport, EarlierVersion};
 use super::records::keys::{self, Key};
 use super::roster::{BodyFilter, Lookup, PublishedExport, Roster};
@@ -38,12 +38,12 @@ const LIST_EDITS_MAX: usize = 64;
 pub struct WorkingSet {
     exports: BTreeMap<Address, UsedExport>,
     /// The topics whose exports have all been read at least once, possibly before a restart.
-    topics: BTreeSet<ExportTopic>,
+    complete_topics: BTreeSet<ExportTopic>,
     /// The topics that were followed at the last update.
     followed: Option<BTreeSet<ExportTopic>>,
     /// The versions in the store that this host may need, but cannot use.
     awaited: BTreeMap<Address, AwaitedExport>,
-    grace: Grace,
+    grace_periods: GracePeriods,
     /// The exports whose lease would expire during a stall of a few seconds.
     short_lived: BTreeSet<Address>,
     /// The exports that may or may not still exist, because records have yet to arrive.
@@ -102,7 +102,7 @@ enum Obstacle {
 impl WorkingSet {
     /// Restores the exports that the agent saved before it restarted.
     pub fn resume(saved: saved::SavedExports, me: &ThisHost) -> Self {
-        let mut set = WorkingSet { topics: saved.header.topics, ..WorkingSet::default() };
+        let mut set = WorkingSet { complete_topics: saved.header.topics, ..WorkingSet::default() };
         for (address, mut used) in saved.exports {
             // The key or the labels of this host may have changed since the export was saved.
             if used.usability == Usability::Usable {
@@ -116,7 +116,7 @@ impl WorkingSet {
             }
             // The roster reports no change for an export that was withdrawn in the meantime.
             set.undecided.insert(address);
-            set.put(used);
+            set.insert(used);
         }
         set.changed.clear();
         set
@@ -146,9 +146,9 @@ impl WorkingSet {
             }
         }
 
-        let has_new_topics = !reader.read.is_subset(&self.topics);
+        let has_new_topics = !reader.read.is_subset(&self.complete_topics);
         if has_new_topics && self.has_all_exports(roster) {
-            self.topics.extend(reader.read.iter().cloned());
+            self.complete_topics.extend(reader.read.iter().cloned());
         }
     }
 
@@ -158,9 +158,9 @@ impl WorkingSet {
             return;
         }
         self.followed = Some(followed.clone());
-        self.topics.retain(|topic| followed.contains(topic));
+        self.complete_topics.retain(|topic| followed.contains(topic));
 
-        let known = self.exports.keys().chain(self.grace.addresses());
+        let known = self.exports.keys().chain(self.grace_periods.addresses());
         let dropped: Vec<Address> =
             known.filter(|address| !followed.contains(&address.topic())).cloned().collect();
         for address in dropped {
@@ -172,23 +172,24 @@ impl WorkingSet {
     /// that may yet register again.
     fn has_all_exports(&self, roster: &Roster) -> bool {
         let has_all_records = roster.incomplete().next().is_none() && !roster.is_downloading();
-        has_all_records && self.grace.addresses().all(|address| self.exports.contains_key(address))
+        has_all_records
+            && self.grace_periods.addresses().all(|address| self.exports.contains_key(address))
     }
 
     /// Brings one export up to date with the version in the store.
     fn update_export(&mut self, published: &PublishedExport<'_>, reader: Reader<'_>) {
         let address = &published.export.address;
-        let is_first_read = !self.topics.contains(&address.topic());
+        let is_first_read = !self.complete_topics.contains(&address.topic());
 
         if published.is_live {
-            self.grace.end(address);
+            self.grace_periods.cancel(address);
         } else if self.exports.contains_key(address) {
-            self.grace.begin(address, published.life, reader.now);
+            self.grace_periods.start(address, published.life, reader.now);
         } else {
             // An expired export never enters the set. But without a saved state, an outage hides
             // which hosts were running before it, so the first read waits for them to return.
-            if is_first_read && self.grace.follows_outage(published.life, reader.now) {
-                self.grace.begin(address, published.life, reader.now);
+            if is_first_read && self.grace_periods.is_outage_recent(published.life, reader.now) {
+                self.grace_periods.start(address, published.life, reader.now);
             }
             return;
         }
@@ -237,10 +238,10 @@ impl WorkingSet {
             (Some(Obstacle::UnreadableFields), None) if is_first_read => Usability::Lost,
             (Some(_), _) => Usability::Unusable,
         };
-        self.put(UsedExport { export, usability });
+        self.insert(UsedExport { export, usability });
     }
 
-    fn put(&mut self, used: UsedExport) {
+    fn insert(&mut self, used: UsedExport) {
         let address = used.export.address.clone();
         if used.usability == Usability::Lost {
             let export = Arc::clone(&used.export);
@@ -257,7 +258,7 @@ impl WorkingSet {
     }
 
     fn remove(&mut self, address: &Address) {
-        self.grace.end(address);
+        self.grace_periods.cancel(address);
         self.short_lived.remove(address);
         self.awaited.remove(address);
         if self.exports.remove(address).is_some() {
@@ -267,13 +268,13 @@ impl WorkingSet {
 
     /// Notes that the store is down, or has just come back. All hosts get time to register again.
     pub fn note_outage(&mut self, now: Duration) {
-        self.grace.note_outage(now);
+        self.grace_periods.note_outage(now);
     }
 
     /// Counts down the grace periods by the time that the store has `worked`, and removes the
     /// exports whose period is over.
     pub fn count(&mut self, worked: Duration) {
-        for address in self.grace.count(worked) {
+        for address in self.grace_periods.count_down(worked) {
             self.remove(&address);
         }
     }
@@ -285,7 +286,7 @@ impl WorkingSet {
 
     /// A host that has lost its lease, and still has time to register again.
     pub fn overdue_host(&self) -> Option<&HostName> {
-        self.grace.addresses().next().map(|address| &address.from)
+        self.grace_periods.addresses().next().map(|address| &address.from)
     }
 
     /// Whether this set has a newer version of an export than the store, which shows that the store
@@ -299,7 +300,7 @@ impl WorkingSet {
 
     /// The topics whose exports are all in this set.
     pub fn topics(&self) -> &BTreeSet<ExportTopic> {
-        &self.topics
+        &self.complete_topics
     }
 
     /// The versions in the store that this host cannot use, although it may need them.
@@ -351,7 +352,7 @@ fn find_obstacle(export: &Export, has_body: bool, me: &ThisHost) -> Option<Obsta
         _ if !is_among(&export.to, &me.host, &me.labels) => Some(Obstacle::NotForThisHost),
         Content::Sealed(sealed) => match sealing::open(export, sealed, me) {
             Ok(_) => None,
-            Err((ReasonCode::Xc13, _)) => Some(Obstacle::UnreadableFields),
+            Err((ReasonCode::CANNOT_DECRYPT, _)) => Some(Obstacle::UnreadableFields),
             Err(_) => Some(Obstacle::NotForThisHost),
         },
         Content::Unknown(_) | Content::Broken(_) if has_body => Some(Obstacle::UnreadableFields),

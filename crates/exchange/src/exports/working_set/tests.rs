@@ -70,7 +70,7 @@ proptest! {
             for (name, text) in changes {
                 let used = usable(&name.to_string(), text.as_deref().unwrap_or_default());
                 match text {
-                    Some(_) => set.put(used),
+                    Some(_) => set.insert(used),
                     None => set.remove(&used.export.address),
                 }
             }

@@ -17,9 +17,9 @@ use self::named_lists::{SelectedList, exports_of_lists, lists_of_rule};
 use self::render::{GatherError, Template};
 use super::context::Context;
 use super::export::Candidate;
-use super::faulty::{Failure, without_faults, without_withdrawn};
-use super::hold::{Gathered, Holds};
-use super::last_set::last_set;
+use super::faulty::{Failure, apply_only_withdrawals, revert_faulty_exports};
+use super::hold::{GatherState, Holds};
+use super::last_set::running_resources;
 use super::rule::CompiledRule;
 use super::rule_set::Rule;
 use crate::exports::operator_settings::policy::Ruling;
@@ -69,7 +69,7 @@ pub(super) fn gather_resources(
         let lacks_export = incomplete.contains(&rule.declared.id)
             || lists.iter().any(|list| incomplete.contains(&list.rule.id));
         if !context.known.once || lacks_export {
-            outcome.candidates.extend(last_set(context, rule));
+            outcome.candidates.extend(running_resources(context, rule));
             continue;
         }
 
@@ -88,8 +88,8 @@ pub(super) fn gather_resources(
                     candidate = earlier;
                 }
                 outcome.candidates.push(candidate);
-                *holds.gathered(&rule.declared) =
-                    Gathered { exports: Some(exports), hides_faults: false };
+                *holds.gather_state_mut(&rule.declared) =
+                    GatherState { exports: Some(exports), is_falling_back: false };
             }
             Err(error) => {
                 outcome.candidates.extend(fall_back(&template, &exports, &error, holds));
@@ -133,22 +133,24 @@ fn fall_back(
     holds: &mut Holds,
 ) -> Vec<Candidate> {
     let rule = template.rule;
-    let gathered = holds.gathered(&rule.declared);
-    gathered.hides_faults = true;
+    let gathered = holds.gather_state_mut(&rule.declared);
+    gathered.is_falling_back = true;
 
     if let Some(last) = &gathered.exports
         && let Some(usable) = find_usable_exports(template, exports, last, error.failure)
         && satisfies_guards(template, &usable, holds)
         && let Ok(candidate) = template.make_resource(&usable)
     {
-        holds.gathered(&rule.declared).exports = Some(usable);
+        holds.gather_state_mut(&rule.declared).exports = Some(usable);
         return vec![candidate];
     }
 
     // Keep the previous resource after a template error or an invalid field. Drop the resource
     // after any other error, such as a forbidden path.
     match error.reason.code {
-        ReasonCode::Xc05 | ReasonCode::Xc07 => last_set(template.context, rule),
+        ReasonCode::TEMPLATE_FAILED | ReasonCode::INVALID_EXPORT => {
+            running_resources(template.context, rule)
+        }
         _ => Vec::new(),
     }
 }
@@ -166,7 +168,7 @@ fn find_usable_exports(
             Ok(_) => Ok(()),
             Err(error) => Err(error.failure),
         };
-        match without_faults(current, last, try_exports) {
+        match revert_faulty_exports(current, last, try_exports) {
             Ok(usable) => return Some(usable),
             Err(Failure::InvalidField | Failure::Other) => return None,
             Err(Failure::Limit) => {}
@@ -174,13 +176,13 @@ fn find_usable_exports(
     }
 
     // No single export is to blame for an exceeded limit, so only the withdrawals take effect.
-    Some(without_withdrawn(current, last, |address| policy_allows(template.context, address)))
+    Some(apply_only_withdrawals(current, last, |address| policy_allows(template.context, address)))
 }
 
 /// Whether the `expect` of the rule, and that of each of its named lists, accepts these exports.
 fn satisfies_guards(template: &Template<'_>, exports: &[Arc<Export>], holds: &mut Holds) -> bool {
     let mut tolerates = |rule: &Arc<FullRule>, count| {
-        holds.guard(rule).tolerates(rule.expect, count, template.context.now)
+        holds.guard_of(rule).tolerates(rule.expect, count, template.context.now)
     };
     let count_in =
         |list: &SelectedList<'_>| exports.iter().filter(|export| list.has(export)).count();

@@ -248,7 +248,11 @@ fn lost_export_leaves_the_list_alone_until_it_is_accepted() {
         file[grant] from app. Wait until app publishes it again, or go on without it: `quorate \
         collect accept r`";
     assert_eq!(host.last.messages, [wanted]);
-    assert!(host.last.is_withheld && host.last.problems.count == 1 && host.collector.holds("r"));
+    assert!(
+        host.last.is_withheld
+            && host.last.problems.count == 1
+            && host.collector.is_holding_back("r")
+    );
 
     host.accepted.push("r".into());
     assert_eq!(host.list(1, &["a"]), Some("a "));

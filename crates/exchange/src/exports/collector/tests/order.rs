@@ -312,7 +312,7 @@ fn sudden_drop_keeps_last_set_until_timeout_or_acceptance() {
         let found = collector.step(Duration::from_secs(second), input);
         site.previous.clone_from(&found.resources);
         let until = found.next_step_at.map(|at| at.as_secs());
-        (found.resources.len(), found.messages, until, collector.holds("r"))
+        (found.resources.len(), found.messages, until, collector.is_holding_back("r"))
     };
     assert_eq!(step(10, 0, &[]), (10, vec![], None, false));
     assert_eq!(step(5, 1, &[]), (5, vec![], None, false), "a drop by half is allowed");

@@ -230,8 +230,8 @@ impl<'a> Draft<'a> {
         let deletes: Vec<Op> = obsolete_keys.map(|key| Op::Delete { key }).collect();
         plan.put = puts.len();
         plan.deleted = deletes.len();
-        plan.garbage = writer.delete_unused_bodies(&self.used_bodies);
-        plan.bodies = writer.write_bodies(self.body_writes);
+        plan.garbage = writer.garbage_transactions(&self.used_bodies);
+        plan.bodies = writer.body_transactions(self.body_writes);
 
         let changes_records = plan.put + plan.deleted > 0;
         if !changes_records && writer.is_summary_up_to_date(plan.exports) {
@@ -245,8 +245,8 @@ impl<'a> Draft<'a> {
         {
             changes.rewrite = Some(Op::Put { key: keys::record(address), value, lease: None });
         }
-        let summary = writer.write_summary(plan.exports, self.checksums);
-        plan.txns = writer.write_records(changes, summary);
+        let summary = writer.summary_operation(plan.exports, self.checksums);
+        plan.txns = writer.record_transactions(changes, summary);
         plan
     }
 }

@@ -125,7 +125,7 @@ impl<'a> Writer<'a> {
 
     /// Packs the pieces of bodies into transactions of their own. It is safe to commit them before
     /// the records, because other hosts do not read a body until a record refers to it.
-    pub(super) fn write_bodies(&self, mut pieces: Vec<Op>) -> Vec<Txn> {
+    pub(super) fn body_transactions(&self, mut pieces: Vec<Op>) -> Vec<Txn> {
         // The keys are derived from the content, so two exports with the same large fields produce
         // the same keys. Write each key only once.
         let mut seen = BTreeSet::new();
@@ -137,7 +137,7 @@ impl<'a> Writer<'a> {
     }
 
     /// The transactions that delete each body whose digest is not in `used`.
-    pub(super) fn delete_unused_bodies(&self, used: &BTreeSet<String>) -> Vec<Txn> {
+    pub(super) fn garbage_transactions(&self, used: &BTreeSet<String>) -> Vec<Txn> {
         let mut deletes = Vec::new();
         for (digest, numbers) in &self.stored.bodies {
             if !used.contains(digest) {
@@ -149,7 +149,7 @@ impl<'a> Writer<'a> {
     }
 
     /// The write of the publisher record, with the checksum of each topic.
-    pub(super) fn write_summary(&self, exports: usize, checksums: BTreeMap<String, Sum>) -> Op {
+    pub(super) fn summary_operation(&self, exports: usize, checksums: BTreeMap<String, Sum>) -> Op {
         let checksums: BTreeMap<_, _> =
             checksums.into_iter().map(|(topic, sum)| (topic, sum.text())).collect();
         let publisher = Publisher::new(self.session, self.generation).with_sets(exports, checksums);
@@ -157,7 +157,7 @@ impl<'a> Writer<'a> {
     }
 
     /// The transactions that change the records. The last one also writes the `summary`.
-    pub(super) fn write_records(&self, changes: RecordChanges, summary: Op) -> Vec<Txn> {
+    pub(super) fn record_transactions(&self, changes: RecordChanges, summary: Op) -> Vec<Txn> {
         self.guard_batches(changes.into_batches(summary, |key| self.write_empty_record(key)))
     }
 

@@ -45,7 +45,7 @@ fn hosts_that_are_relabelled_during_a_restart_are_kept() {
 fn accepted_number_is_the_minimum_until_hosts_return() {
     let mut lb = blue_pool(GATHER);
     lb.sees(1, &["a"]);
-    assert!(lb.collector.holds("r"));
+    assert!(lb.collector.is_holding_back("r"));
     lb.accepted.push("r".into());
     assert_eq!(lb.list(2, &["a"]), Some("a "));
 

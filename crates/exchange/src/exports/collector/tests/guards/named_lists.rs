@@ -23,7 +23,7 @@ fn empty_list_keeps_its_last_entry_while_the_other_follows() {
     assert_eq!(content(last), Some("w2:80 | d2 "));
     let reported = format!("{:?}", last.messages);
     assert!(reported.contains("proxy.web") && !reported.contains("proxy.db"), "{reported}");
-    assert!(host.collector.holds("proxy.web"));
+    assert!(host.collector.is_holding_back("proxy.web"));
 
     host.accepted.push("proxy.web".into());
     assert_eq!(content(host.sees(4, &["d2"])), Some("| d2 "));
