@@ -1,12 +1,20 @@
-//! Decides which exports with `while` a host publishes, and when it may interrupt their services.
+//! Decides which backends a host publishes, and when it may interrupt their services.
 //!
-//! Such an export is a *backend*: other hosts collect it, for example into the list of a load
-//! balancer, for as long as its check is healthy. Before an *interruption*, such as a restart or a
-//! reboot, the gate *drains* the backends. The interruption waits for its locks, withdraws the
-//! exports until the collecting hosts have dropped them, lingers for open requests, and goes ahead.
+//! A *backend* is an export with the setting `while`, which names a health check. Other hosts
+//! collect it, for example into the list of a load balancer, for as long as that check is healthy.
+//! Before an *interruption*, such as a restart or a reboot, the gate *drains* the backends. The
+//! interruption passes through four [phases](Phase):
 //!
-//! `turns` calls [`Gate::step`] during a review. The agent then publishes the [`Gate::offers`], and
-//! asks the collecting hosts about the exports in the [`Gate::round`].
+//! 1. *Locking*: it waits for the cluster-wide locks that limit how many hosts restart at once.
+//! 2. *Draining*: the exports are withdrawn, and the collecting hosts must drop them.
+//! 3. *Lingering*: open requests get time to finish.
+//! 4. *Cleared*: the interruption may go ahead.
+//!
+//! Each interruption has a [`Subject`], its cause: a resource, a reboot, maintenance or a shutdown.
+//!
+//! `turns`, which runs this host's part of a rolling restart, calls [`Gate::step`]. The agent then
+//! publishes or withdraws the exports as [`Gate::offers`] says, and asks the collecting hosts
+//! whether they have dropped the exports in [`Gate::round`].
 //!
 //! These invariants hold:
 //! - Nothing is withdrawn for an interruption that still waits for a lock.
@@ -35,12 +43,13 @@ use quorate_exchange::exports::drains::collectors::Collectors;
 #[derive(Clone, Debug, Default)]
 pub struct Gate {
     backends: Backends,
-    /// The backends of earlier graphs. The change that removes one may also stop its service.
-    retired: Backends,
+    /// The backends that only earlier graphs declare. They may still need a drain, because the
+    /// change that removes a backend may also stop its service.
+    retired_backends: Backends,
     interruptions: BTreeMap<Subject, Interruption>,
     /// The decision of the last step for each backend.
     offers: BTreeMap<Address, Offer>,
-    /// Since when each export has had its offer.
+    /// The time at which the offer of each export last changed.
     offered_since: BTreeMap<Address, Duration>,
     round: Round,
     /// The answers in this round. `None` until the store has confirmed the withdrawal.
@@ -62,6 +71,7 @@ pub enum Offer {
 /// withdrawn for as long as the round lasts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Round {
+    /// Increases whenever `exports` changes, so that late answers can be recognized.
     pub number: u64,
     pub exports: BTreeSet<Address>,
 }
@@ -71,15 +81,15 @@ type BackendsInUse<'a> = BTreeMap<&'a Address, &'a Backend>;
 
 // The decisions.
 impl Gate {
-    /// Advances all interruptions, and returns the drains that have ended. `lock_wait` says why a
-    /// subject must still wait for a lock.
+    /// Advances all interruptions, and returns a report for each drain that has ended.
+    /// `reason_to_wait_for_lock` returns `None` once a subject has all its locks.
     pub(super) fn step(
         &mut self,
         now: Duration,
         host: &dyn HostSurroundings,
-        lock_wait: impl Fn(&Subject) -> Option<String>,
+        reason_to_wait_for_lock: impl Fn(&Subject) -> Option<String>,
     ) -> Vec<DrainReport> {
-        let reports = self.advance_interruptions(now, host, lock_wait);
+        let reports = self.advance_interruptions(now, host, reason_to_wait_for_lock);
 
         // Both of these follow from the new phases.
         self.update_round_and_timer(now, host);
@@ -91,7 +101,7 @@ impl Gate {
         &mut self,
         now: Duration,
         host: &dyn HostSurroundings,
-        lock_wait: impl Fn(&Subject) -> Option<String>,
+        reason_to_wait_for_lock: impl Fn(&Subject) -> Option<String>,
     ) -> Vec<DrainReport> {
         let mut reports = Vec::new();
         let mut interruptions = std::mem::take(&mut self.interruptions);
@@ -102,7 +112,7 @@ impl Gate {
             }
 
             // Each phase checks the lock, because an operator may take it away during the drain.
-            if let Some(why) = lock_wait(subject) {
+            if let Some(why) = reason_to_wait_for_lock(subject) {
                 interruption.phase = Phase::Locking(why);
             } else if let Some(report) = self.advance_drain(subject, interruption, now, host) {
                 reports.push(report);
@@ -141,12 +151,14 @@ impl Gate {
         Some(conclude_drain(subject, interruption, &in_use, answers, now))
     }
 
-    /// The backends that would lose requests through an interruption, as far as a drain can help.
+    /// The backends that must be drained before an interruption, because they may get requests.
     fn backends_in_use(
         &self,
         interruption: &Interruption,
         host: &dyn HostSurroundings,
     ) -> BackendsInUse<'_> {
+        // No drain helps if the service is already down, or if this host cannot reach the store. A
+        // renamed service only seems to be down, because it still runs under its former name.
         if let Some(service) = &interruption.service {
             let is_stopped = is_unhealthy(host, service) && !interruption.is_rename;
             if host.is_cut_off() || is_stopped {
@@ -154,13 +166,14 @@ impl Gate {
             }
         }
 
-        // A guard may still keep an unhealthy backend, which the drain of a host must report.
+        // An unhealthy backend is withdrawn already. But a collecting host may still use it, if its
+        // rule requires a minimum number of exports. The drain of a whole host must report that.
         let is_whole_host = interruption.service.is_none();
         let may_get_requests =
             |backend: &Backend| is_whole_host || !is_unhealthy(host, &backend.terms.check);
         self.backends
             .iter()
-            .chain(&self.retired)
+            .chain(&self.retired_backends)
             .filter(|(_, backend)| interruption.affects(backend) && may_get_requests(backend))
             .collect()
     }
@@ -171,7 +184,7 @@ impl Gate {
         if has_asked_about_all { self.answers.as_ref() } else { None }
     }
 
-    /// Starts a new round if other exports are draining, and finds the time of the next step.
+    /// Starts a new round if the set of draining exports has changed, and schedules the next step.
     fn update_round_and_timer(&mut self, now: Duration, host: &dyn HostSurroundings) {
         let mut draining = BTreeSet::new();
         let mut deadlines = Vec::new();
@@ -283,16 +296,21 @@ fn is_unhealthy(host: &dyn HostSurroundings, check: &ResourceId) -> bool {
 
 // The events, on which the next step acts.
 impl Gate {
-    /// Switches to the backends of another graph. `others` has its exports without `while`.
-    pub(super) fn declare_backends(&mut self, backends: Backends, others: &BTreeSet<Address>) {
-        self.retired.append(&mut self.backends);
-        self.retired.retain(|export, _| !backends.contains_key(export) && !others.contains(export));
+    /// Switches to the backends of a new graph. `plain_exports` are its exports without `while`.
+    pub(super) fn declare_backends(
+        &mut self,
+        backends: Backends,
+        plain_exports: &BTreeSet<Address>,
+    ) {
+        self.retired_backends.append(&mut self.backends);
+        self.retired_backends
+            .retain(|export, _| !backends.contains_key(export) && !plain_exports.contains(export));
         self.backends = backends;
     }
 
-    /// Notes that the host has finished its change of the graph.
-    pub(super) fn forget_retired(&mut self) {
-        self.retired.clear();
+    /// Forgets the backends of earlier graphs, once the host has applied the new graph.
+    pub(super) fn forget_retired_backends(&mut self) {
+        self.retired_backends.clear();
     }
 
     /// Begins an interruption of one service or of the whole host, unless it is under way.
@@ -300,7 +318,8 @@ impl Gate {
         self.interruptions.entry(subject).or_insert_with(|| Interruption::new(service));
     }
 
-    /// Begins the interruption for the turn of a service, unless it is under way.
+    /// Begins the interruption of a service for this host's turn in a rolling restart, unless it is
+    /// under way. A reload needs the locks, but no drain.
     pub(super) fn request_turn(&mut self, service: &ResourceId, is_reload: bool) {
         let interruption = self
             .interruptions
@@ -337,19 +356,21 @@ impl Gate {
             Some(collectors) if interruption.is_locking() => {
                 interruption.required_collectors = collectors;
             }
-            // Once the exports are withdrawn, no list reports them, so the earlier names must stay.
+            // The names come from the hosts that report collecting the exports. They stop doing so
+            // once the exports are withdrawn, so the earlier names must stay.
             Some(_) => {}
         }
     }
 
-    /// Takes the answers of the collecting hosts. Those of an earlier round do not count.
+    /// Records the answers of the collecting hosts, unless they belong to an earlier round.
     pub(super) fn record_answers(&mut self, round: u64, answers: Collectors) {
         if round == self.round.number {
             self.answers = Some(answers);
         }
     }
 
-    /// Ends or cancels an interruption. Returns the checks whose results it has made too old.
+    /// Ends or cancels an interruption. Returns the health checks that must run again, because
+    /// their last results date from before the interruption.
     pub(super) fn end_interruption(&mut self, subject: &Subject) -> BTreeSet<ResourceId> {
         match self.interruptions.remove(subject) {
             Some(interruption) if interruption.phase == Phase::Cleared => self
@@ -382,7 +403,7 @@ impl Gate {
         self.interruptions.get(subject).is_some_and(Interruption::is_locking)
     }
 
-    /// Whether the subject waits for nothing any more.
+    /// Whether the subject's interruption has passed all phases, and may go ahead.
     pub(super) fn is_cleared(&self, subject: &Subject) -> bool {
         self.interruptions
             .get(subject)
@@ -416,10 +437,10 @@ impl Gate {
         self.next_due
     }
 
-    /// Whether a step has nothing to decide.
+    /// Whether this host has no backends and no interruptions, so that a step has nothing to do.
     pub fn is_unused(&self) -> bool {
         let has_exports = !self.backends.is_empty() || !self.offers.is_empty();
-        let has_work = !self.retired.is_empty() || self.has_interruptions();
+        let has_work = !self.retired_backends.is_empty() || self.has_interruptions();
         !has_exports && !has_work
     }
 }
@@ -441,21 +462,24 @@ impl Gate {
 
     /// The services that must pass the gate before they restart.
     pub(super) fn services(&self) -> impl Iterator<Item = &ResourceId> {
-        self.backends.values().chain(self.retired.values()).flat_map(|backend| &backend.services)
+        self.backends
+            .values()
+            .chain(self.retired_backends.values())
+            .flat_map(|backend| &backend.services)
     }
 
-    /// Whether an export that the site declares with `while` is withdrawn.
+    /// Whether any backend that depends on health is withdrawn.
     pub fn is_drained(&self) -> bool {
         self.health_offers().any(|offer| offer == Offer::Withdraw)
     }
 
-    /// Whether such an export is withdrawn, or only kept as the store has it.
+    /// Whether any such backend is withdrawn, or only kept as the store has it.
     pub fn withholds_exports(&self) -> bool {
         self.health_offers().any(|offer| offer != Offer::Publish)
     }
 
-    /// The offers that depend on health. It is no fault that a replica lacks the exports of the
-    /// primary, so those are left out.
+    /// The offers that depend on health. A backend that `follows_role` is published only by the
+    /// primary of a replicated service. Its absence on a replica is normal, so it is left out.
     fn health_offers(&self) -> impl Iterator<Item = Offer> {
         let backends = self.backends.iter().filter(|(_, backend)| !backend.follows_role);
         backends.filter_map(|(export, _)| self.offers.get(export).copied())

@@ -146,7 +146,7 @@ impl HostServices {
 
     /// Notes that the host has finished its change of the graph.
     pub fn forget_retired_exports(&mut self) {
-        self.gate.forget_retired();
+        self.gate.forget_retired_backends();
     }
 
     /// Begins or ends an interruption of the whole host.
