@@ -7,6 +7,10 @@
 //! fields of a few collected resources. The planner then *amends* its graph: it replaces these
 //! vertices instead of compiling a new graph.
 //!
+//! A collect rule can have a *guard*, its setting `expect`, against a sudden loss of exports. With
+//! `expect: {min: 2}`, a rule that finds only one export keeps applying the missing ones too, until
+//! they return or an operator accepts the loss.
+//!
 //! The planner has no side effects and reads no clock: callers pass the time to [`Planner::step`].
 
 use std::collections::BTreeSet;
@@ -44,7 +48,7 @@ pub use self::overrides::Overrides;
 pub struct Input<'a> {
     /// The graph file.
     pub program: &'a Arc<Program>,
-    /// The number of `program`. Another program must have another number.
+    /// The version of `program`. The planner compares this number instead of the programs.
     pub version: u64,
     /// This host, with its labels.
     pub me: &'a ThisHost,
@@ -61,6 +65,7 @@ pub struct Input<'a> {
 /// The desired graph, and messages about anything that was left out.
 pub struct Plan {
     /// The desired graph. If nothing has changed, this is the same `Arc` as in the previous plan.
+    /// Between [`Planner::prepare`] and [`Planner::finish`], it still lacks the `amendment`.
     pub graph: Arc<Graph>,
     /// The position of each collect rule in the graph.
     pub rules: Vec<RulePlace>,
@@ -68,23 +73,25 @@ pub struct Plan {
     /// problem, such as a conflict, keeps an export out of the graph. This host may still have
     /// files from that export, and a purge would delete them.
     pub is_whole: bool,
-    /// True if the planner updated the previous graph instead of compiling a new one. In that case,
-    /// only the fields and meta parameters of collected resources can have changed. The graph file
-    /// is unchanged, and so are the resources that this host exports.
+    /// True if the plan amends the previous graph instead of compiling a new one, even if the
+    /// `amendment` is empty. Only the fields and meta parameters of collected resources can then
+    /// have changed. The graph file is unchanged, and so are the resources that this host exports.
     pub is_amended: bool,
-    /// The vertices that [`Planner::finish`] has yet to replace.
+    /// The new vertices that `graph` still lacks. [`Planner::finish`] moves them into the graph, so
+    /// this list is always empty in a finished plan.
     pub amendment: Vec<Vertex>,
     /// One line for each warning, and one for each export that is not applied.
     pub messages: Vec<String>,
     /// The problems that `messages` reports.
     pub problems: Problems,
-    /// Automatic edges that were omitted, with the reasons.
+    /// One line for each automatic edge that the compiler has omitted, with the reason.
     pub notes: Vec<String>,
     /// The collected resources that must be removed when their exports are withdrawn. An export may
     /// be withdrawn while the agent is stopped. So the agent saves this list on disk, and uses it
     /// after a restart to remove such resources.
     pub pending_removals: Vec<Collected>,
-    /// What the guards of the rules must remember. The agent saves it before it runs the graph.
+    /// The state of the guards, such as the missing exports that they keep applying. The agent
+    /// saves it before it runs the graph, so that a restart does not release a guard.
     pub guards: SavedGuards,
 }
 
@@ -94,37 +101,65 @@ pub struct Plan {
 pub struct Planner {
     collector: Collector,
     graph: Arc<Graph>,
-    previous: Option<PreviousGraph>,
+    previous_graph: Option<PreviousGraph>,
+    built_from: GraphSources,
+    agent_reports: AgentReports,
+    results: PlanResults,
+    collector_status: CollectorStatus,
+}
 
-    // The sources of `graph`. The next step compares them to decide whether it can amend the graph.
-    last_input: Option<LastInput>,
+/// The data from which the graph was built. The next step compares it with the new data to decide
+/// whether it can amend the graph.
+#[derive(Clone, Default)]
+struct GraphSources {
+    /// `None` forces the next step to compile a new graph.
+    input: Option<LastInput>,
     /// The resources that this host has collected from other hosts and now applies.
     collected: Arc<Vec<Collected>>,
-    /// The edges that the rules have added to the graph.
+    /// The edges that the rules declare with `before`, `after` and `notify`.
     edges: Arc<[EdgeSpec]>,
+    /// The edges that the rules cause between other resources, such as the two neighbours of a rule
+    /// that has collected nothing.
     implied_edges: Arc<ImpliedEdges>,
+}
 
-    // What the agent has reported for the next step.
-    /// See [`Planner::removed`].
-    removed: Vec<ResourceId>,
-    /// The rules that were passed to [`Planner::accept`].
-    accepted: Vec<Arc<str>>,
-    /// See [`Planner::set_awaited`].
-    awaited: Vec<AwaitedExport>,
+/// What the agent has reported as input for the next step.
+#[derive(Clone, Default)]
+struct AgentReports {
+    /// The resources of withdrawn exports that the agent has deleted since the last step.
+    finished_removals: Vec<ResourceId>,
+    /// The rules for which an operator has accepted a loss of exports since the last step.
+    accepted_rules: Vec<Arc<str>>,
+    /// The versions of exports that this host cannot use yet, for example before a download.
+    awaited_exports: Vec<AwaitedExport>,
+}
 
-    // The results of the last successful step, which the methods in `queries` explain.
-    exporters: Arc<Vec<String>>,
+/// Facts about the last successful plan, for which the agent can ask later.
+#[derive(Clone, Default)]
+struct PlanResults {
+    /// The sorted names of the hosts whose exports this host applies.
+    exporting_hosts: Arc<Vec<String>>,
+    /// The names of the exports that the rules select. `None` if there are over [`NAMES_MAX`].
     selected_names: Option<BTreeSet<String>>,
+    /// For each rule, the hosts whose exports are missing, but which its guard still applies.
     kept_hosts: KeptHosts,
     /// The warning to show if a `hosts` list names this host in the wrong case, such as `Web1` for
     /// `web1`.
     miscased_host_warning: Option<String>,
+}
 
-    // The state of the collector, which a step updates even if the graph then fails to compile.
-    is_unread: bool,
-    is_waiting: bool,
+/// The state of the collector after the last step, even if the graph then failed to compile.
+#[derive(Clone, Default)]
+struct CollectorStatus {
+    /// Whether the agent has yet to read all exports that the rules could select.
+    has_unread_exports: bool,
+    /// Whether a rule delays a change for a short time, for example until a download has finished.
+    is_delaying_change: bool,
+    /// When the next step is due, even if the input stays the same.
     next_step_at: Option<Duration>,
-    judged_count: usize,
+    /// How many exports were checked against the rules. Unchanged exports are skipped.
+    checked_exports: usize,
+    /// The result of [`digest_of_exclusions`].
     exclusions_digest: u64,
 }
 
@@ -180,12 +215,13 @@ impl Planner {
         Ok(self.finish(plan))
     }
 
-    /// The half of [`Planner::step`] that can fail. The plan still has the old graph if it is an
-    /// amendment, which [`Planner::finish`] applies.
+    /// The first half of [`Planner::step`], and the only one that can fail. Do not run the plan's
+    /// graph yet: if the plan amends the graph, it holds the old one until [`Planner::finish`].
     pub fn prepare(&mut self, now: Duration, input: Input<'_>) -> Result<Plan, Vec<Diagnostic>> {
         // Reject duplicate resources before evaluating the collect rules. Evaluation changes state
         // such as timers, and an invalid program must not change any state.
-        let only_exports_differ = self.last_input.as_ref().is_some_and(|last| last.matches(&input));
+        let only_exports_differ =
+            self.built_from.input.as_ref().is_some_and(|last| last.matches(&input));
         if !only_exports_differ {
             compile::reject_duplicates(&input.program.on_host(input.me))?;
         }
@@ -198,23 +234,24 @@ impl Planner {
             None => self.compile_new_graph(&input, &mut collection)?,
         };
 
-        // With `--noop`, no host publishes anything, so a wait for `min` might never end.
+        // The resources after a rule can wait until the rule has found enough exports. With
+        // `--noop`, no host publishes anything, so that wait might never end.
         if input.overrides.noop && input.known.once {
             for place in &mut collection.places {
                 place.wait = None;
             }
         }
-        if let Some(warning) = &self.miscased_host_warning {
+        if let Some(warning) = &self.results.miscased_host_warning {
             collection.problems.add(HostProblem::new(ProblemKind::ExportWarning, warning));
             collection.messages.push(warning.clone());
         }
 
         // Nothing can fail any more, so the collected resources count as applied.
-        self.last_input = Some(LastInput::new(&input));
-        self.selected_names = self.collector.selected_names(NAMES_MAX);
-        self.exporters = Arc::new(exporting_hosts(&collection.resources));
-        self.collected = Arc::new(collection.resources);
-        self.kept_hosts = collection.kept_hosts;
+        self.built_from.input = Some(LastInput::new(&input));
+        self.results.selected_names = self.collector.selected_names(NAMES_MAX);
+        self.results.exporting_hosts = Arc::new(exporting_hosts(&collection.resources));
+        self.built_from.collected = Arc::new(collection.resources);
+        self.results.kept_hosts = collection.kept_hosts;
         Ok(Plan {
             graph: Arc::clone(&self.graph),
             rules: collection.places,
@@ -229,8 +266,8 @@ impl Planner {
         })
     }
 
-    /// The second half of [`Planner::step`]. Drop any clone of the planner first, or else the graph
-    /// must be copied before it can be amended.
+    /// The second half of [`Planner::step`]: applies the plan's amendment to its graph. Drop any
+    /// clone of the planner first, or else the graph must be copied before it can be amended.
     pub fn finish(&mut self, mut plan: Plan) -> Plan {
         self.amend(std::mem::take(&mut plan.amendment));
         Plan { graph: Arc::clone(&self.graph), ..plan }
@@ -238,33 +275,36 @@ impl Planner {
 
     /// Runs one step of the collector.
     fn collect_exports(&mut self, now: Duration, input: &Input<'_>) -> Collection {
-        let removed = std::mem::take(&mut self.removed);
-        let accepted = std::mem::take(&mut self.accepted);
+        let removed = std::mem::take(&mut self.agent_reports.finished_removals);
+        let accepted = std::mem::take(&mut self.agent_reports.accepted_rules);
         let collector_input = collector::Input {
             program: input.program,
             version: input.version,
             me: input.me,
             site: input.site,
             exports: input.exports,
-            awaited: &self.awaited,
+            awaited: &self.agent_reports.awaited_exports,
             known: input.known,
-            applied: &self.collected,
+            applied: &self.built_from.collected,
             removed: &removed,
             accepted: &accepted,
         };
         let collection = self.collector.step(now, collector_input);
 
-        self.is_unread = !input.known.once;
-        self.is_waiting = collection.is_waiting;
-        self.next_step_at = collection.next_step_at;
-        self.judged_count = collection.judged;
-        self.exclusions_digest = digest_of_exclusions(&collection.held);
+        self.collector_status = CollectorStatus {
+            has_unread_exports: !input.known.once,
+            is_delaying_change: collection.is_waiting,
+            next_step_at: collection.next_step_at,
+            checked_exports: collection.judged,
+            exclusions_digest: digest_of_exclusions(&collection.held),
+        };
         collection
     }
 
     /// The vertices that the collected resources change. Returns `None` if the whole graph must be
     /// compiled again.
     fn find_amendment(&self, input: &Input<'_>, collection: &Collection) -> Option<Vec<Vertex>> {
+        // Exports of Puppet are input for Puppet's compiler, and have no vertices to replace.
         if !self.has_same_structure(collection) || graph::catalog::collects(input.program) {
             return None;
         }
@@ -282,18 +322,20 @@ impl Planner {
     /// Whether `collection` differs from the graph at most in the content of its resources.
     fn has_same_structure(&self, collection: &Collection) -> bool {
         let new_ids = collection.resources.iter().map(|resource| &resource.id);
-        if !new_ids.eq(self.collected.iter().map(|resource| &resource.id)) {
+        if !new_ids.eq(self.built_from.collected.iter().map(|resource| &resource.id)) {
             return false;
         }
 
+        // A rule with `gather` makes one resource from many exports. The graph notes whether that
+        // resource is outdated, which means that it still uses the template from before an edit.
         let has_same_outdated = self
             .graph
             .gathered
             .iter()
             .all(|(id, gathered)| gathered.is_outdated == collection.outdated.contains(id));
         has_same_outdated
-            && collection.edges == *self.edges
-            && collection.implied_edges == *self.implied_edges
+            && collection.edges == *self.built_from.edges
+            && collection.implied_edges == *self.built_from.implied_edges
     }
 
     /// Replaces the graph. This takes the edges out of `collection`, and adds the compiler's
@@ -316,7 +358,8 @@ impl Planner {
             collection.problems.add(HostProblem::new(kind, &message));
             collection.messages.push(message);
         }
-        self.miscased_host_warning = compile::miscased_host_warning(input.program, input.me);
+        self.results.miscased_host_warning =
+            compile::miscased_host_warning(input.program, input.me);
 
         // Unchanged vertices keep their `Arc`, and with it their state from earlier runs. An
         // unchanged graph keeps its `Arc` too.
@@ -324,9 +367,9 @@ impl Planner {
         if compiled.graph != *self.graph {
             self.graph = Arc::new(compiled.graph);
         }
-        self.previous = None;
-        self.edges = std::mem::take(&mut collection.edges).into();
-        self.implied_edges = Arc::new(std::mem::take(&mut collection.implied_edges));
+        self.previous_graph = None;
+        self.built_from.edges = std::mem::take(&mut collection.edges).into();
+        self.built_from.implied_edges = Arc::new(std::mem::take(&mut collection.implied_edges));
         Ok(compiled.notes)
     }
 
@@ -354,7 +397,7 @@ impl Planner {
 
         // The engine may still hold the current graph, so changing it would need a copy. Bring the
         // previous graph up to date instead.
-        let PreviousGraph { mut graph, missed } = match self.previous.take() {
+        let PreviousGraph { mut graph, missed } = match self.previous_graph.take() {
             Some(previous) => previous,
             None => PreviousGraph { graph: Arc::clone(&self.graph), missed: Vec::new() },
         };
@@ -364,7 +407,7 @@ impl Planner {
         }
 
         let replaced = std::mem::replace(&mut self.graph, graph);
-        self.previous = Some(PreviousGraph { graph: replaced, missed: vertices });
+        self.previous_graph = Some(PreviousGraph { graph: replaced, missed: vertices });
     }
 }
 
@@ -372,10 +415,11 @@ impl Planner {
 impl Planner {
     /// Sets the versions of exports that this host cannot use yet, for the next steps.
     pub fn set_awaited(&mut self, awaited: Vec<AwaitedExport>) {
-        self.awaited = awaited;
+        self.agent_reports.awaited_exports = awaited;
     }
 
-    /// Lets the next steps gather these resources with earlier templates.
+    /// Makes rules with `gather` render these resources with the templates from before an edit,
+    /// until it is this host's turn in a rolling restart.
     pub fn keep_templates(&mut self, templates: KeptTemplates) {
         self.collector.kept_templates = templates;
     }
@@ -385,8 +429,9 @@ impl Planner {
         self.collector.withdrawn = withdrawn;
     }
 
-    /// Tells the guards in the next steps which exports are drained. Returns whether a guard still
-    /// keeps one of the newly drained exports, and so may have to drop it.
+    /// Tells the guards in the next steps which exports are *draining*: their hosts have withdrawn
+    /// them before a restart. Returns whether a guard still applies one of the newly draining
+    /// exports, and so may have to drop it.
     pub fn set_draining(&mut self, exports: BTreeSet<Address>) -> bool {
         let mut newly_drained = exports.difference(&self.collector.draining);
         let is_kept = newly_drained.any(|export| self.keep_cause(export) == Some(KeepCause::Guard));
@@ -397,24 +442,26 @@ impl Planner {
     /// Records that the agent has removed a collected resource because no host exports it any more.
     /// The next plan then does not remove the resource again.
     pub fn removed(&mut self, id: &ResourceId) {
-        Arc::make_mut(&mut self.collected).retain(|resource| resource.id != *id);
-        self.removed.push(id.clone());
+        Arc::make_mut(&mut self.built_from.collected).retain(|resource| resource.id != *id);
+        self.agent_reports.finished_removals.push(id.clone());
         // The resource is gone from `collected`, but is still in the graph. Force the next call to
         // `step` to compile a new graph.
-        self.last_input = None;
+        self.built_from.input = None;
     }
 
-    /// Makes a rule use its present exports in the next plan, even if they are fewer than `expect`
-    /// allows. Returns whether the rule was holding them back.
+    /// Carries out `quorate collect accept`: from the next plan on, the rule applies only the
+    /// exports that it finds, even if its guard expects more. Returns false if the rule was not
+    /// holding back a change.
     pub fn accept(&mut self, rule: &str) -> bool {
         let is_holding_back = self.collector.is_holding_back(rule);
         if is_holding_back {
-            self.accepted.push(rule.into());
+            self.agent_reports.accepted_rules.push(rule.into());
         }
         is_holding_back
     }
 
-    /// Which rules have had a result on this host. The agent saves this before it runs the graph.
+    /// Which rules have ever had a result on this host, so that later resources need not wait for
+    /// them again. The agent saves this before it runs the graph.
     pub fn first_results(&mut self) -> &mut FirstResults {
         &mut self.collector.first_results
     }
@@ -425,7 +472,8 @@ pub fn exports(program: &Program, me: &ThisHost, policy: &Policy) -> Vec<WantedE
     wanted::wanted(program, me, policy)
 }
 
-/// The sorted names of the hosts from which these resources come. Removals do not count.
+/// The sorted names of the hosts from which these resources come. A resource that is `gone` only
+/// removes what a withdrawn export has left behind, so it does not count.
 fn exporting_hosts(collected: &[Collected]) -> Vec<String> {
     let mut hosts = BTreeSet::new();
     for resource in collected.iter().filter(|resource| !resource.gone) {
@@ -434,10 +482,11 @@ fn exporting_hosts(collected: &[Collected]) -> Vec<String> {
     hosts.into_iter().map(ToString::to_string).collect()
 }
 
-/// See [`Planner::exclusions_digest`].
-fn digest_of_exclusions(held: &[HeldExport]) -> u64 {
+/// Hashes the ID and the exporting hosts of each export from which this host is excluded, for
+/// example by the export policy. Another digest shows that these exclusions have changed.
+fn digest_of_exclusions(not_applied: &[HeldExport]) -> u64 {
     let mut hasher = DefaultHasher::new();
-    for export in held.iter().filter(|export| export.code == ReasonCode::EXCLUDED) {
+    for export in not_applied.iter().filter(|export| export.code == ReasonCode::EXCLUDED) {
         (&export.id, &export.from).hash(&mut hasher);
     }
     hasher.finish()

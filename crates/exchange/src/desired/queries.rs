@@ -25,7 +25,7 @@ impl Planner {
 
     /// Whether the last plan was computed from this version of the program, and for `me`.
     pub fn is_of(&self, version: u64, me: &ThisHost) -> bool {
-        self.last_input.as_ref().is_some_and(|last| last.version == version && last.me == *me)
+        self.built_from.input.as_ref().is_some_and(|last| last.version == version && last.me == *me)
     }
 
     /// The members of each collected list, for the exporting hosts.
@@ -35,7 +35,7 @@ impl Planner {
 
     /// The resources that this host has collected from other hosts and now applies.
     pub fn collected(&self) -> &[Collected] {
-        &self.collected
+        &self.built_from.collected
     }
 
     /// The resources of the graph that the rules of `policy` have made, each with its source.
@@ -53,7 +53,12 @@ impl Planner {
             let rule = resource.rule.as_ref();
             resource.gone || rule.is_some_and(|rule| !policy.rules.contains_key(rule))
         };
-        self.collected.iter().filter(is_released).map(|resource| resource.id.clone()).collect()
+        self.built_from
+            .collected
+            .iter()
+            .filter(is_released)
+            .map(|resource| resource.id.clone())
+            .collect()
     }
 
     /// See `Collector::selector`.
@@ -63,22 +68,22 @@ impl Planner {
 
     /// A digest of the exports that exist, but from which this host is excluded.
     pub fn exclusions_digest(&self) -> u64 {
-        self.exclusions_digest
+        self.collector_status.exclusions_digest
     }
 
     /// The sorted names of the hosts whose exports this host applies.
     pub fn exporters(&self) -> &[String] {
-        &self.exporters
+        &self.results.exporting_hosts
     }
 
     /// See `Collector::selected_names`.
     pub fn selected_names(&self) -> Option<&BTreeSet<String>> {
-        self.selected_names.as_ref()
+        self.results.selected_names.as_ref()
     }
 
     /// Why this host still applies the entry of a withdrawn export.
     pub fn keep_cause(&self, export: &Address) -> Option<KeepCause> {
-        self.collector.keep_cause(export, &self.collected)
+        self.collector.keep_cause(export, &self.built_from.collected)
     }
 
     /// See `Collector::last_step`.
@@ -102,7 +107,7 @@ impl Planner {
 
     /// See `Collection::kept_hosts`.
     pub fn kept_hosts(&self) -> &KeptHosts {
-        &self.kept_hosts
+        &self.results.kept_hosts
     }
 
     /// The earlier exports that the rules keep applying instead of the present ones.
@@ -113,17 +118,17 @@ impl Planner {
     /// The time at which [`Planner::step`] must be called again, even if the input is unchanged.
     /// The time is on the same clock as the parameter `now` of `step`.
     pub fn next_step_at(&self) -> Option<Duration> {
-        self.next_step_at
+        self.collector_status.next_step_at
     }
 
     /// Whether the agent still has to read some exports that its rules could select.
     pub fn is_unread(&self) -> bool {
-        self.is_unread
+        self.collector_status.has_unread_exports
     }
 
     /// Whether a collect rule is delaying an update, as in `Collection::is_waiting`.
     pub fn is_waiting(&self) -> bool {
-        self.is_waiting
+        self.collector_status.is_delaying_change
     }
 
     /// The changes that the rules have held back in the last step.
@@ -134,6 +139,6 @@ impl Planner {
     /// The number of exports that were checked against the rules in the last step. Unchanged
     /// exports are not checked again.
     pub fn judged(&self) -> usize {
-        self.judged_count
+        self.collector_status.checked_exports
     }
 }

@@ -148,7 +148,8 @@ fn step_gives_the_same_as_compiling_everything() {
         for (what, exports, amends) in &table {
             let mut planner = before.clone();
             let next = place.step(&mut planner, exports, &overrides);
-            let mut fresh = Planner { collected: before.collected.clone(), ..Planner::default() };
+            let mut fresh = Planner::default();
+            fresh.built_from.collected = before.built_from.collected.clone();
             let whole = place.step(&mut fresh, exports, &overrides);
             assert_eq!(next.graph, whole.graph, "{what}");
             assert_eq!(next.messages, whole.messages, "{what}");

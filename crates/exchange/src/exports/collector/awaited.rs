@@ -25,7 +25,7 @@ pub(super) struct WaitingRules {
     /// The rules that use the last usable version of an export.
     pub(super) with_outdated_export: BTreeSet<Arc<str>>,
     /// The blocked rules that wait for something that this host is working on.
-    pub(super) busy: BTreeSet<Arc<str>>,
+    pub(super) loading: BTreeSet<Arc<str>>,
 }
 
 impl WaitingRules {
@@ -69,7 +69,7 @@ impl WaitingRules {
 
     fn postpone(&mut self, rule: &Rule) {
         if self.block(rule) {
-            self.busy.insert(rule.name());
+            self.loading.insert(rule.name());
         }
     }
 

@@ -17,7 +17,7 @@ const ATTEMPTS_MAX: usize = 64;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Failure {
     /// A template exceeds one of its limits.
-    Limit,
+    LimitExceeded,
     /// The kind rejects a result, perhaps for its size.
     InvalidField,
     Other,
@@ -55,12 +55,12 @@ pub(super) fn revert_faulty_exports(
         tried.extend(group.iter().map(|export| (&export.address, *export)));
         match (attempt(&list(&tried)), group) {
             (Ok(()), _) => usable = tried,
-            (Err(Failure::Limit), _) => return Err(Failure::Limit),
+            (Err(Failure::LimitExceeded), _) => return Err(Failure::LimitExceeded),
             // This export is valid, and only the first for which the field has no room.
             (Err(Failure::InvalidField), [export])
                 if attempt(std::slice::from_ref(export)).is_ok() =>
             {
-                return Err(Failure::Limit);
+                return Err(Failure::LimitExceeded);
             }
             (Err(_), [] | [_]) => {}
             (Err(_), _) => {

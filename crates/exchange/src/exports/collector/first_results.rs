@@ -83,7 +83,7 @@ impl FirstResults {
     pub(super) fn carry_over_to(&mut self, rules: &[&Arc<FullRule>], earlier: &EarlierNames) {
         for rule in rules {
             let inherited = earlier.get(&rule.id).and_then(|name| self.rules.get(&**name));
-            self.record(rule, inherited.copied());
+            self.record_and_get_best(rule, inherited.copied());
         }
         if self.rules.len() > KEYS_MAX {
             let keys = rules.iter().flat_map(|rule| keys(rule));
@@ -93,7 +93,7 @@ impl FirstResults {
     }
 
     /// Records the present result of a rule, and returns the best one so far.
-    pub(super) fn record(
+    pub(super) fn record_and_get_best(
         &mut self,
         rule: &FullRule,
         result: Option<RuleResult>,

@@ -8,8 +8,12 @@
 //! export. If that rule has `last: false`, the following rules can select the export too. What the
 //! rules decide about one export is its *verdict*. A bad export affects only its own resource.
 //!
-//! A rule can *hold* back a change and keep applying its earlier exports. For example, its *guard*
-//! (the setting `expect`) does so when too many exports disappear at once.
+//! A rule can *hold* back a change and keep applying its earlier exports. For example, a rule with
+//! the *guard* `expect: {min: 2}` does so while it finds fewer than two exports.
+//!
+//! A rule with `gather` makes one resource from all its exports, such as the list of backends of a
+//! load balancer. Before a host restarts such a backend, it *drains* it: the host withdraws the
+//! export, and waits until the collecting hosts have dropped it.
 //!
 //! To follow an export, read `judgements` for its verdict, `resolve` for the steps from there to a
 //! resource, and `places` for the position of its rule in the graph.
@@ -91,17 +95,19 @@ pub struct Collector {
     compiled_for: Option<(ThisHost, Arc<OperatorSettings>)>,
     /// The part of the graph file that applies on this host. `None` if the whole file applies.
     program_here: Option<Arc<Program>>,
+    /// Lookups in the local resources, such as which paths they manage.
     local_index: Arc<LocalIndex>,
+    /// The compiled collect rules and export policy.
     rules: Arc<Rules>,
 
     /// The cached verdicts on each export.
     judgements: Judgements,
     /// The verdicts that [`Collector::compile_rules`] has discarded, with their rules. They stay
     /// until the step has compared them with the new ones.
-    discarded: Option<(Arc<Rules>, Judgements)>,
-    /// The rules that once selected an export. A drain waits for them.
+    discarded_verdicts: Option<(Arc<Rules>, Judgements)>,
+    /// The rules that used to select an export. A drain of that export must wait for them too.
     former_rules: FormerRules,
-    /// What withdrawn exports have left behind on this host.
+    /// The resources of withdrawn exports that stay on this host, because no rule removes them.
     leftovers: Leftovers,
     /// For each collected resource, the instruction that removes it, such as `state: absent` for a
     /// file. The agent saved the list before it restarted. The collector applies an entry when no
@@ -113,17 +119,19 @@ pub struct Collector {
     /// The changes that the rules have held back in the last step.
     delays: Vec<RuleDelay>,
 
-    /// Which rules have had a result. The agent saves this, and sets it before the first step.
+    /// Which rules have ever had a result on this host. Until a rule has had one, the resources
+    /// after it must wait. The agent saves this, and restores it before the first step.
     pub first_results: FirstResults,
     /// The earlier templates that `gather` uses while an edit waits for this host's turn in a
     /// rolling restart.
     pub kept_templates: KeptTemplates,
-    /// The exports that operators have withdrawn on purpose. The guards read the
-    /// [confirmed drops](deselection) among them.
+    /// The exports that operators have withdrawn on purpose. A guard does not keep an export whose
+    /// loss an operator has [confirmed](deselection).
     pub withdrawn: Arc<BTreeSet<String>>,
     /// The exports that their hosts have withdrawn for a drain.
     pub draining: BTreeSet<Address>,
-    /// The members of each collected list after the last step, for the exporting hosts.
+    /// The hosts that belong to each rule's list of exports. The exporting hosts read this, so that
+    /// the last healthy entry of a list is not drained for a restart.
     pub lists: Vec<CollectedList>,
 }
 
@@ -186,15 +194,17 @@ impl Collector {
         let judge = |export: &Export| context.judge(export, &mut Trace::default());
         let (judged_count, mut replaced) = self.judgements.update(input.exports, judge);
 
-        // Only the earlier verdicts tell which rules have lost an export, and what a withdrawn
-        // export leaves behind.
+        // Compare the earlier verdicts with the new ones to find the rules that no longer select an
+        // export. If the rules were compiled again, all earlier verdicts have been replaced.
         let current = (&*self.rules, &self.judgements);
-        match self.discarded.take() {
+        match self.discarded_verdicts.take() {
             Some((rules, earlier)) => {
                 self.former_rules.record_deselections((&rules, earlier.all()), current)
             }
             None => self.former_rules.record_deselections((&self.rules, &replaced), current),
         }
+
+        // An export that has no new verdict was withdrawn, and may leave its resource behind.
         replaced.retain(|(export, _)| self.judgements.find(&export.address).is_none());
         self.leftovers.record_withdrawals(context, &replaced);
         judged_count
@@ -220,6 +230,9 @@ impl Collector {
         }
         self.delays = delays;
         self.lists = lists::update_members(context, verdicts, &mut self.holds);
+
+        // A directory with `purge` deletes unmanaged files, but not while a problem, such as a
+        // conflict, withholds an export from the graph.
         self.leftovers.may_purge = !collection.is_withheld;
 
         let resources = &collection.resources;
@@ -258,9 +271,10 @@ impl Collector {
         let rules = Rules::new(&self.program_here(input.program).collect, policy, &self.rules);
 
         // The verdicts survive an edit of the graph file that leaves the rules as they are.
-        let has_new_surroundings = changed.this_host || has_new_settings;
-        if has_new_surroundings || !rules.is_equivalent_to(&self.rules) {
-            self.discarded = Some((Arc::clone(&self.rules), std::mem::take(&mut self.judgements)));
+        let has_new_host_or_settings = changed.this_host || has_new_settings;
+        if has_new_host_or_settings || !rules.is_equivalent_to(&self.rules) {
+            self.discarded_verdicts =
+                Some((Arc::clone(&self.rules), std::mem::take(&mut self.judgements)));
         }
 
         // An edited or renamed rule inherits the state of its earlier version.
@@ -306,6 +320,7 @@ impl Collector {
     /// The [names](Address::name_in_topic) of the exports that the rules select or keep. `None` if
     /// there are more than `limit`.
     pub fn selected_names(&self, limit: usize) -> Option<BTreeSet<String>> {
+        // An export that is not applied because of a problem (`Held`) counts as selected too.
         let is_selected =
             |verdict: &Verdict| verdict.rule().is_some() || matches!(verdict, Verdict::Held(_));
         let judged = self.judgements.all().iter();

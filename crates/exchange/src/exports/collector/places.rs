@@ -1,14 +1,15 @@
 //! Gives each collect rule its position in the graph, at the end of a step of the collector.
 //!
-//! A rule is not a vertex, because a vertex would appear in every count, diagram and plan. So
-//! [`super::order`] attaches the rule's `after`, `before` and `notify` to the resources that the
-//! rule has at the moment. That leaves three gaps, which this file closes:
+//! Like a resource, a rule can be ordered with `after`, `before` and `notify`. But a rule is not a
+//! vertex of the graph, because a vertex would appear in every count, diagram and plan. So
+//! [`super::order`] attaches these edges to the resources that the rule has collected at the
+//! moment. That leaves three gaps, which this file closes:
 //!
-//! - Before a rule has had its first result, the resources after it must wait. The rule's
-//!   [`RulePlace`] tells the engine which resources these are.
+//! - A rule has its *first result* once it has read all its exports. Until then, the resources
+//!   after it must wait. The rule's [`RulePlace`] tells the engine which resources these are.
 //! - A rule without resources must still order its neighbours.
-//! - When a directory with `purge` deletes a file of the rule, the rule's `notify` must take
-//!   effect, although the file is no longer a resource.
+//! - A directory with `purge` deletes its unmanaged files, including the file of a withdrawn
+//!   export. The rule's `notify` must then take effect, although the file is no longer a resource.
 //!
 //! The edges for the last two cases are the [`ImpliedEdges`].
 
@@ -37,6 +38,7 @@ pub(super) fn place_rules(
 ) -> Vec<RulePlace> {
     let mut places = Vec::new();
     for rule in context.rules.full_rules().map(|rule| &rule.declared) {
+        // A rule with `gather` makes a single resource, whose kind can differ from its exports'.
         let kinds = match &rule.gather {
             Some(gather) => vec![gather.id.kind().to_owned()],
             None => rule.kinds.clone(),
@@ -48,10 +50,11 @@ pub(super) fn place_rules(
             place.notifies = resolve_references(&rule.notify, resources).cloned().collect();
         }
 
-        // Later resources wait only for the rule's first result on this host, so that no repair
-        // depends on the store afterwards. If the rule's `expect` blocks, a held result is not
-        // enough: the rule must have applied its exports.
-        let best_result = first_results.record(rule, result);
+        // Later resources wait only for the rule's first result on this host. After that, the agent
+        // can repair them even while the store is down. Usually it is enough that the rule has read
+        // its exports, even if it does not apply them (`Held`). With `block` in its `expect`
+        // setting, the rule must have found `expect.min` exports and applied them.
+        let best_result = first_results.record_and_get_best(rule, result);
         let needed = if rule.expect.block { RuleResult::Applied } else { RuleResult::Held };
         if best_result.is_none_or(|best| best < needed) {
             place.wait = Some(wait_for_first_result(context, rule, resources));
@@ -75,7 +78,8 @@ fn wait_for_first_result(
     for later_rule in &later.rules {
         waiting.extend(resources_of_rule(later_rule, resources).into_iter().cloned());
     }
-    RuleWait { min: rule.expect.block.then_some(rule.expect.min), resources: waiting }
+    let min_exports = if rule.expect.block { Some(rule.expect.min) } else { None };
+    RuleWait { min: min_exports, resources: waiting }
 }
 
 /// Returns the edges that follow from the rules, but do not belong to a rule's own resources.
@@ -141,8 +145,8 @@ fn edges_from_purging_directories(
     resources: &[Collected],
     holds: &mut Holds,
 ) -> Vec<(ResourceId, ResourceId)> {
-    // When a directory deletes a file, the rule no longer has that file. So the rule remembers
-    // every directory that has ever contained one of its files.
+    // By the time that a directory deletes a file, the file is no longer among the rule's
+    // resources. So the rule remembers every directory that has ever contained one of its files.
     let purging = &context.occupied().purging_directories;
     let remembered = holds.purging_directories_mut(rule);
     let may_find_more = purging.keys().any(|directory| !remembered.contains(directory));
@@ -170,9 +174,11 @@ fn remember_purging_directories(
         if resource.rule.as_ref() != Some(&rule.id) {
             continue;
         }
+        // A resource manages either a whole path, or a part of a file, such as one line.
         for subject in Subject::managed_by(&resource.id, &resource.fields, &resource.built) {
             if let Subject::Path(path) | Subject::Part(path, _) = subject
-                && let Some(directory) = path.ancestors().find(|above| purging.contains_key(*above))
+                && let Some(directory) =
+                    path.ancestors().find(|parent| purging.contains_key(*parent))
             {
                 remembered.insert(directory.to_owned());
             }

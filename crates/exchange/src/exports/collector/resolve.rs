@@ -1,8 +1,13 @@
 //! Resolves the verdicts on the single exports into the resources of this host. This is the middle
 //! of [`Collector::step`](super::Collector::step), and the part that sees all exports together.
 //!
-//! A *candidate* is a resource that a rule has made, but that can still lose a conflict. A *held*
-//! export is one that is not applied, together with the reason.
+//! A *verdict* is what the collect rules have decided about one export. A *candidate* is a resource
+//! that a rule has made, but that can still lose a conflict. A [`HeldExport`] is an export that is
+//! not applied, together with the reason.
+//!
+//! Two settings make a rule keep applying its earlier exports instead of the present ones: `wait`
+//! delays a change, and the *guard* `expect`, such as `expect: {min: 2}`, holds back a change that
+//! leaves too few or too many exports. [`Holds`] remembers those exports between steps.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,9 +29,9 @@ use quorate_engine::graph::Collected;
 type RuleNames = BTreeSet<Arc<str>>;
 
 pub(super) struct Resolution {
-    /// The caller still fills in the places, the guards, the removals and the next step.
+    /// The resources, edges and messages. The caller fills in the remaining fields.
     pub(super) collection: Collection,
-    /// The result of each rule that has one.
+    /// Whether each rule applies its exports. A rule that is still reading them has no entry.
     pub(super) results: BTreeMap<Arc<str>, RuleResult>,
     /// The changes that the rules hold back.
     pub(super) delays: Vec<RuleDelay>,
@@ -45,7 +50,7 @@ pub(super) fn resolve_verdicts(
     }
 
     let mut draft = Draft { messages: context.rules.messages.clone(), ..Draft::default() };
-    draft.note_awaited_exports(context, holds);
+    draft.find_waiting_rules(context, holds);
     draft.make_candidates(context, judged, kept_templates, holds);
     draft.into_resolution(context, pending_removals)
 }
@@ -74,46 +79,48 @@ fn keep_applied_resources(context: &Context<'_>, policy_error: &str) -> Resoluti
 #[derive(Default)]
 struct Draft {
     candidates: Vec<Candidate>,
-    held: Vec<HeldExport>,
-    /// See [`GroupedExports::sealed_for_others`].
+    /// The exports that are not applied, and for which the user gets a message.
+    not_applied: Vec<HeldExport>,
+    /// The exports that are encrypted and addressed only to other hosts.
     sealed_for_others: Vec<HeldExport>,
-    /// See [`GroupedExports::unselected`].
+    /// The unusable exports that no rule would select anyway.
     unselected: Vec<HeldExport>,
-    /// See [`Collection::outdated`].
+    /// The resources that a rule with `gather` still makes with its template from before an edit.
     outdated: Vec<ResourceId>,
+    /// For each rule, the hosts whose exports are missing, but which its guard still applies.
     kept_hosts: KeptHosts,
     messages: Vec<Message>,
     delays: Vec<RuleDelay>,
-    /// See [`WaitingRules::blocked`].
+    /// The rules with `gather` that leave their resource as it is, because they lack an export.
     blocked_rules: RuleNames,
-    /// See [`WaitingRules::busy`].
-    busy_rules: RuleNames,
+    /// Those blocked rules whose export will come without help, for example after a download.
+    loading_rules: RuleNames,
     /// The rules that hold back a change until exports return or an operator acts.
     held_rules: RuleNames,
-    /// The rules that violate their `expect`, and have no earlier exports to apply instead.
-    guarded_rules: RuleNames,
+    /// The rules that violate their guard, and have no earlier exports to apply instead.
+    rules_without_fallback: RuleNames,
     /// Whether any rule needs an export that this host does not have.
     lacks_export: bool,
 }
 
 impl Draft {
     /// Finds the rules that must wait for an export that this host cannot use yet.
-    fn note_awaited_exports(&mut self, context: &Context<'_>, holds: &mut Holds) {
-        let waits = WaitingRules::find(context, &holds.released_rules, &mut self.messages);
-        self.held_rules = holds.record_lost_exports(context, waits.with_lost_export);
-        self.lacks_export = !self.held_rules.is_empty() || !waits.blocked.is_empty();
+    fn find_waiting_rules(&mut self, context: &Context<'_>, holds: &mut Holds) {
+        let waiting = WaitingRules::find(context, &holds.released_rules, &mut self.messages);
+        self.held_rules = holds.record_lost_exports(context, waiting.with_lost_export);
+        self.lacks_export = !self.held_rules.is_empty() || !waiting.blocked.is_empty();
 
         for (rules, cause) in [
-            (&waits.busy, DelayCause::Incoming),
-            (&waits.with_outdated_export, DelayCause::OutdatedExport),
+            (&waiting.loading, DelayCause::Incoming),
+            (&waiting.with_outdated_export, DelayCause::OutdatedExport),
             (&self.held_rules, DelayCause::LostExport),
         ] {
             for rule in rules {
                 self.delays.push(RuleDelay::new(rule, cause.clone(), context.now));
             }
         }
-        self.blocked_rules = waits.blocked;
-        self.busy_rules = waits.busy;
+        self.blocked_rules = waiting.blocked;
+        self.loading_rules = waiting.loading;
     }
 
     /// Lets each rule make its resources, from the present exports or from earlier ones.
@@ -126,32 +133,41 @@ impl Draft {
     ) {
         // `wait` and `expect` can each make a rule keep its earlier exports. `wait` comes first,
         // because `expect` counts the exports that the rule is about to apply.
-        let mut earlier = holds.enforce_wait(context, judged, &mut self.delays);
+        let mut earlier_exports = holds.enforce_wait(context, judged, &mut self.delays);
         let violations = holds.enforce_expect(
             context,
             judged,
             &self.blocked_rules,
-            &mut earlier,
+            &mut earlier_exports,
             &mut self.delays,
         );
         for violation in violations.iter().filter(|violation| violation.applied.is_none()) {
-            self.guarded_rules.insert(Arc::clone(violation.rule()));
+            self.rules_without_fallback.insert(Arc::clone(violation.rule()));
         }
 
-        let sorted =
-            GroupedExports::group_by_verdict(context.rules.all.len(), context.me, judged, &earlier);
-        self.candidates = sorted.candidates;
-        self.held = sorted.held;
-        self.sealed_for_others = sorted.sealed_for_others;
-        self.unselected = sorted.unselected;
+        let grouped = GroupedExports::group_by_verdict(
+            context.rules.all.len(),
+            context.me,
+            judged,
+            &earlier_exports,
+        );
+        self.candidates = grouped.candidates;
+        self.not_applied = grouped.held;
+        self.sealed_for_others = grouped.sealed_for_others;
+        self.unselected = grouped.unselected;
 
-        // A guarded rule gathers nothing, because a template may rely on `expect`, as `exports[0]`
-        // does.
-        let incomplete = &self.blocked_rules | &self.guarded_rules;
-        let mut gathered =
-            gather::gather_resources(context, &sorted.gathered, &incomplete, kept_templates, holds);
+        // A rule with `gather` makes one resource from all its exports. It must not render a list
+        // that violates its guard: a template with `exports[0]` relies on `expect: {min: 1}`.
+        let incomplete = &self.blocked_rules | &self.rules_without_fallback;
+        let mut gathered = gather::gather_resources(
+            context,
+            &grouped.gathered,
+            &incomplete,
+            kept_templates,
+            holds,
+        );
         self.candidates.append(&mut gathered.candidates);
-        self.held.append(&mut gathered.held);
+        self.not_applied.append(&mut gathered.errors);
         self.outdated = gathered.outdated;
 
         for violation in &violations {
@@ -162,43 +178,45 @@ impl Draft {
             }
         }
 
-        // `gone: freeze` comes last, because it keeps only resources that have no candidate.
-        let not_applied = [self.held.as_slice(), &self.unselected];
+        // A rule with `gone: freeze` keeps the resources of withdrawn exports. This comes last,
+        // because it applies only to resources that have no candidate.
+        let unused_exports = [self.not_applied.as_slice(), &self.unselected];
         last_set::keep_frozen_resources(
             context,
-            not_applied,
+            unused_exports,
             &mut self.candidates,
             &mut self.delays,
         );
     }
 
-    /// Settles the conflicts among the candidates, and adds the removals and the edges.
+    /// Resolves the conflicts among the candidates, and adds the removals and the edges.
     fn into_resolution(
         self,
         context: &Context<'_>,
         pending_removals: &mut Vec<Collected>,
     ) -> Resolution {
-        let Draft { mut candidates, mut held, mut messages, .. } = self;
+        let Draft { mut candidates, mut not_applied, mut messages, .. } = self;
         candidates.sort_by(|left, right| (&left.id, &left.from).cmp(&(&right.id, &right.from)));
-        let (mut resources, has_open_conflict) =
-            conflicts::pick_winners(context, candidates, &mut held);
+        let (mut resources, has_undecided_conflict) =
+            conflicts::pick_winners(context, candidates, &mut not_applied);
 
-        // A held export can prevent the removal of a resource of the same kind and host. An export
-        // that is encrypted for other hosts must not do that, so it joins `held` only afterwards.
+        // The resources of withdrawn exports may have to be removed. An export that is not applied
+        // can prevent the removal of a resource of the same kind and host. One that is encrypted
+        // for other hosts must not do that, so it joins the list only afterwards.
         removal::add_removals(
             context,
-            &held,
-            &self.guarded_rules,
+            &not_applied,
+            &self.rules_without_fallback,
             pending_removals,
             &mut resources,
         );
-        held.extend(self.sealed_for_others);
+        not_applied.extend(self.sealed_for_others);
         let (resources, edges) = order::add_edges_unless_cyclic(context, resources, &mut messages);
 
         // The exports that no rule would select are listed, but get no message.
-        messages.extend(held.iter().map(Message::for_held_export));
-        held.extend(self.unselected);
-        held.sort();
+        messages.extend(not_applied.iter().map(Message::for_held_export));
+        not_applied.extend(self.unselected);
+        not_applied.sort();
 
         messages
             .extend(context.rules.full_rules().filter_map(|rule| Message::template_warning(rule)));
@@ -207,17 +225,19 @@ impl Draft {
         let (messages, mut problems) = messages::into_texts_and_problems(messages);
         problems.held_rules = self.held_rules.len();
 
-        // A guard that has its earlier exports still manages their files, so a purge is safe.
-        let has_incomplete_rule = self.lacks_export || !self.guarded_rules.is_empty();
-        let may_omit_resource = has_open_conflict || held.iter().any(HeldExport::may_be_applied);
+        // A directory with `purge` deletes unmanaged files, which is unsafe if the graph may lack a
+        // resource. A guard that applies its earlier exports still manages their files.
+        let has_incomplete_rule = self.lacks_export || !self.rules_without_fallback.is_empty();
+        let may_omit_resource =
+            has_undecided_conflict || not_applied.iter().any(HeldExport::may_be_applied);
 
-        let results = rule_results(context, &resources, &self.busy_rules, &self.held_rules);
+        let results = rule_results(context, &resources, &self.loading_rules, &self.held_rules);
         let collection = Collection {
             resources,
             edges,
             outdated: self.outdated,
             kept_hosts: self.kept_hosts,
-            held,
+            held: not_applied,
             messages,
             problems,
             is_withheld: has_incomplete_rule || may_omit_resource,
@@ -227,22 +247,22 @@ impl Draft {
     }
 }
 
-/// The result of each rule that has read its exports, and is not `busy` with one of them.
+/// Says for each rule whether it applies its exports. A rule that is still reading them is omitted.
 fn rule_results(
     context: &Context<'_>,
     resources: &[Collected],
-    busy: &RuleNames,
-    held: &RuleNames,
+    loading_rules: &RuleNames,
+    held_rules: &RuleNames,
 ) -> BTreeMap<Arc<str>, RuleResult> {
     let mut results = BTreeMap::new();
     for rule in context.rules.full_rules().map(|rule| &rule.declared) {
-        if !context.known.once || busy.contains(&rule.id) {
+        if !context.known.once || loading_rules.contains(&rule.id) {
             continue;
         }
         let lacks_resource = rule.gather.as_ref().is_some_and(|gather| {
             resources.binary_search_by(|resource| resource.id.cmp(&gather.id)).is_err()
         });
-        let is_held = lacks_resource || held.contains(&rule.id);
+        let is_held = lacks_resource || held_rules.contains(&rule.id);
         let result = if is_held { RuleResult::Held } else { RuleResult::Applied };
         results.insert(rule.id.clone(), result);
     }

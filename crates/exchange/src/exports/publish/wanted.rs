@@ -5,12 +5,15 @@
 //! The *terms* of an export are the settings in its resource's `export` key. They name the
 //! recipients and the lifetime, and can rename the export or change its fields. An export with an
 //! error, such as a failing template, stays in the list so that the agent can report the error, but
-//! no part of it is published.
+//! no part of it is published. Each error starts with a stable code, such as `XE01`.
+//!
+//! A *stand-in* takes the place of a resource whose fields are not known yet. Its export stays in
+//! the list too, so that the version in the store is not withdrawn in the meantime.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::exports::operator_settings::policy::{Judge, Policy, Ruling};
-use crate::exports::records::record::{self, About, Life, Seal, shown};
+use crate::exports::records::record::{self, About, Life, Seal, shown as escape_for_message};
 use crate::exports::{Address, DEFAULT_CHANNEL, ExportTopic};
 use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::spec::{Fields, HostSelector, Terms, Value};
@@ -22,12 +25,15 @@ use quorate_template::matching::{Scope, Template, ThisHost, Vars, is_among};
 /// One export that this host wants to have in the store.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WantedExport {
+    /// Groups exports, so that a collect rule can subscribe to only some of a kind.
     pub channel: String,
+    /// The kind of the resource, such as `file`.
     pub kind: String,
     /// The name under which the export is published.
     pub name: String,
     /// The fields that are published.
     pub fields: Fields,
+    /// The labels by which collect rules can select the export.
     pub labels: BTreeMap<String, String>,
     /// The hosts that may collect the export.
     pub to: HostSelector,
@@ -81,10 +87,11 @@ impl WantedExport {
         }
     }
 
-    /// A placeholder for the end of a list of exports. It keeps all stored exports that the list
-    /// does not name from being withdrawn; see [`super::plan::StoredExports::resolve`].
+    /// A marker for the end of an incomplete list of exports. It means "and all other exports that
+    /// this host has in the store", which then stay as they are instead of being withdrawn.
     pub fn all_others() -> Self {
-        // No resource has this ID, so the wait never ends.
+        // An export that awaits a resource keeps its stored version. `WAITS` is not a real kind, so
+        // no resource has this ID, and the wait never ends.
         let awaits = Some(ResourceId::new(kind::WAITS, ""));
         WantedExport { awaits, ..WantedExport::plain(DEFAULT_CHANNEL, "noop", "", Fields::new()) }
     }
@@ -124,16 +131,16 @@ impl WantedExport {
     }
 }
 
-/// Returns the exports that the graph file declares for this host. Meta parameters are never
-/// published.
+/// Returns the exports that the graph file declares for this host. The operator's export `policy`
+/// says which hosts may export what. Meta parameters are never published.
 pub fn wanted(program: &Program, me: &ThisHost, policy: &Policy) -> Vec<WantedExport> {
     // If the policy is unreadable, use an empty policy, which denies nothing. This host then keeps
     // publishing instead of withdrawing its exports. That is safe, because no host collects
     // anything new while the policy is unreadable.
-    let judge = policy.judge().unwrap_or_default();
+    let policy_rules = policy.judge().unwrap_or_default();
     let vars = Vars::of_host(me);
     let ids = program.resources.iter().map(|resource| &resource.id);
-    let noops: BTreeSet<&ResourceId> = ids.filter(|id| id.kind() == "noop").collect();
+    let noop_ids: BTreeSet<&ResourceId> = ids.filter(|id| id.kind() == "noop").collect();
 
     let mut exports = Vec::new();
     for resource in &program.resources {
@@ -144,14 +151,14 @@ pub fn wanted(program: &Program, me: &ThisHost, policy: &Policy) -> Vec<WantedEx
 
         let terms = &*declaration.terms;
         let mut export = declared_export(resource, terms);
-        export.awaits = awaited_resource(resource, terms, &noops);
+        export.awaits = awaited_resource(resource, terms, &noop_ids);
 
         // The policy can test the name, so the templates are rendered before the checks.
         if let Err(why) = render_templates(&mut export, terms, &vars) {
             export.problem = Some(format!("XE01 {} is not published: {why}", resource.id));
         } else if !resource.is_stand_in() {
-            export.problem =
-                policy_denial(&export, me, &judge).or_else(|| sealing_mistake(&export, terms));
+            export.problem = policy_denial(&export, me, &policy_rules)
+                .or_else(|| sealing_mistake(&export, terms));
         }
         exports.push(export);
     }
@@ -161,6 +168,7 @@ pub fn wanted(program: &Program, me: &ThisHost, policy: &Policy) -> Vec<WantedEx
 /// The export of `resource`, before the templates of its terms are rendered.
 fn declared_export(resource: &ResourceSpec, terms: &Terms) -> WantedExport {
     let mut fields = resource.fields.clone();
+    // Internal marker fields say that a resource's content is confidential. They are not exported.
     if kind::private::is_marked(&fields) {
         fields.retain(|name, _| !kind::private::is_mark(name));
     }
@@ -179,15 +187,15 @@ fn declared_export(resource: &ResourceSpec, terms: &Terms) -> WantedExport {
     }
 }
 
-/// The resource that must start to run before the export is published. `noops` holds the IDs of
+/// The resource that must start to run before the export is published. `noop_ids` holds the IDs of
 /// all `noop` resources in the graph file.
 fn awaited_resource(
     resource: &ResourceSpec,
     terms: &Terms,
-    noops: &BTreeSet<&ResourceId>,
+    noop_ids: &BTreeSet<&ResourceId>,
 ) -> Option<ResourceId> {
-    // A stand-in replaces a resource whose fields are not known yet. No resource has the ID that it
-    // waits for, so the store keeps the earlier version of the export.
+    // A stand-in waits for an ID that no resource has, so the store keeps the earlier version of
+    // the export.
     if resource.is_stand_in() {
         return Some(ResourceId::new(kind::WAITS, resource.id.to_string()));
     }
@@ -195,16 +203,17 @@ fn awaited_resource(
         return Some(resource.id.clone());
     }
 
-    // A resource that is only exported never runs here, but a `noop` may hold its place in the
-    // order of the site.
-    if noops.is_empty() {
+    // A resource that is only exported never runs on this host. But a `noop` (a resource that does
+    // nothing) may take its place in the order of the resources, and the export then waits for it.
+    if noop_ids.is_empty() {
         return None;
     }
     let placeholder = resource.placeholder_id();
-    noops.contains(&placeholder).then_some(placeholder)
+    noop_ids.contains(&placeholder).then_some(placeholder)
 }
 
-/// Gives the export the name and the fields that `name` and `set` in its terms describe.
+/// Renders the templates in the export's terms: `name` renames the export, and `set` replaces or
+/// adds fields.
 fn render_templates(
     export: &mut WantedExport,
     terms: &Terms,
@@ -215,38 +224,45 @@ fn render_templates(
         export.name = template.text(vars).map_err(|why| why.to_string())?;
     }
     for (field, value) in &terms.set {
-        let rendered = render_value(value, is_string_field(&export.kind, field), vars)?;
+        let rendered = render_value(value, result_type_for(&export.kind, field), vars)?;
         export.fields.insert(field.clone(), rendered);
     }
     Ok(())
 }
 
-fn is_string_field(kind: &str, name: &str) -> bool {
-    let fields = kind::find(kind).map(|kind| kind.fields()).unwrap_or_default();
-    fields.iter().any(|field| field.name == name && field.ty == FieldType::Str)
+/// The type of value that a template must produce.
+#[derive(Clone, Copy)]
+enum ResultType {
+    String,
+    Any,
 }
 
-/// Renders each string in `value` as a template. A template can give a value of any type, unless
-/// the field `needs_string`.
-fn render_value(value: &Value, needs_string: bool, vars: &Vars<'_>) -> Result<Value, String> {
+fn result_type_for(kind: &str, field_name: &str) -> ResultType {
+    let fields = kind::find(kind).map(|kind| kind.fields()).unwrap_or_default();
+    let is_string =
+        fields.iter().any(|field| field.name == field_name && field.ty == FieldType::Str);
+    if is_string { ResultType::String } else { ResultType::Any }
+}
+
+/// Renders each string in `value` as a template, including those inside lists and maps.
+fn render_value(value: &Value, result_type: ResultType, vars: &Vars<'_>) -> Result<Value, String> {
     match value {
         Value::Str(text) => {
             let template = Template::new(text, Scope::Host)?;
-            let rendered = if needs_string {
-                template.text(vars).map(Value::Str)
-            } else {
-                template.value(vars)
+            let rendered = match result_type {
+                ResultType::String => template.text(vars).map(Value::Str),
+                ResultType::Any => template.value(vars),
             };
             rendered.map_err(|why| why.to_string())
         }
         Value::List(items) => {
-            let rendered = items.iter().map(|item| render_value(item, false, vars));
+            let rendered = items.iter().map(|item| render_value(item, ResultType::Any, vars));
             rendered.collect::<Result<_, _>>().map(Value::List)
         }
         Value::Map(entries) => {
             let rendered = entries
                 .iter()
-                .map(|(key, entry)| Ok((key.clone(), render_value(entry, false, vars)?)));
+                .map(|(key, entry)| Ok((key.clone(), render_value(entry, ResultType::Any, vars)?)));
             rendered.collect::<Result<_, String>>().map(Value::Map)
         }
         Value::Bool(_) | Value::Int(_) => Ok(value.clone()),
@@ -254,13 +270,13 @@ fn render_value(value: &Value, needs_string: bool, vars: &Vars<'_>) -> Result<Va
 }
 
 /// The error for an export that the export policy denies.
-fn policy_denial(export: &WantedExport, me: &ThisHost, judge: &Judge) -> Option<String> {
+fn policy_denial(export: &WantedExport, me: &ThisHost, policy_rules: &Judge) -> Option<String> {
     let address = export.address(&me.host);
-    match judge.ruling(&address, &me.labels) {
-        Ruling::Denied(number) => {
-            let id = shown(&address.id().to_string());
+    match policy_rules.ruling(&address, &me.labels) {
+        Ruling::Denied(rule_number) => {
+            let id = escape_for_message(&address.id().to_string());
             Some(format!(
-                "XE03 {id} is not published: rule {number} of the export policy denies it"
+                "XE03 {id} is not published: rule {rule_number} of the export policy denies it"
             ))
         }
         Ruling::Allowed(_) | Ruling::Silent => None,
@@ -273,11 +289,11 @@ fn sealing_mistake(export: &WantedExport, terms: &Terms) -> Option<String> {
         return Some(format!(
             "XE06 puppet[{}] is not published: it has a Sensitive value; add `puppet: {{export: \
              {{to: [HOST], seal: [data]}}}}` to the site",
-            shown(&export.name)
+            escape_for_message(&export.name)
         ));
     }
 
     let field = terms.seal.iter().find(|field| !export.fields.contains_key(field))?;
-    let id = shown(&format!("{}[{}]", export.kind, export.name));
+    let id = escape_for_message(&format!("{}[{}]", export.kind, export.name));
     Some(format!("XE06 {id} is not published: `seal` lists `{field}`, but this field has no value"))
 }

@@ -89,8 +89,8 @@ pub(super) struct Host {
     /// Whether the local agent has received all of the host's latest exports. See
     /// [`Self::is_complete`].
     pub(super) has_all_records: bool,
-    /// The host's state at the last call of [`Self::adopt_complete_records`], for example whether it was online.
-    /// When this state changes, all exports of the host must be checked again for expiry.
+    /// The host's state at the last call of [`Self::adopt_complete_records`], such as whether it
+    /// was online. When this state changes, all its exports must be checked again for expiry.
     shown: Shown,
     /// The checksum that [`Overview`] last recorded for this exporting host. The summary keeps a
     /// total of all hosts' checksums. To update the total, the summary subtracts this value and

@@ -8,9 +8,13 @@
 //! *topic* (channel and kind). Until the received records match the checksums of all watched
 //! topics, the previous exports stay in use.
 //!
-//! An export is *live* until its lifetime has expired. With the lifetime `session`, that happens
-//! when the host's presence record no longer names the session that published the export. The
-//! fields of a large export are stored outside its record, in a *body* that is fetched on demand.
+//! An export is *live* until its lifetime has expired. A host that is online has a *presence
+//! record*, which names its current session. An export with the lifetime `session` expires when the
+//! session that published it has ended. With a lifetime such as 600 seconds, it expires together
+//! with the host's *lifetime key* for that duration, which has an etcd lease.
+//!
+//! The fields of a large export are stored outside its record, in a *body* that is fetched on
+//! demand.
 //!
 //! Each method that changes the roster returns whether the live exports have changed.
 
@@ -43,14 +47,17 @@ pub struct Roster {
     hosts: BTreeMap<HostName, Host>,
     /// The hosts whose data has changed since the last [`Roster::update_live_exports`].
     changed_hosts: BTreeSet<HostName>,
-    live: BTreeMap<Address, Arc<Export>>,
+    /// The exports that are in use and have not expired.
+    live_exports: BTreeMap<Address, Arc<Export>>,
     /// The addresses that [`Roster::take_changes`] has not reported yet.
     changed_exports: BTreeSet<Address>,
+    /// Facts about all hosts together, such as which are online. Queries thus need no scan.
     overview: Overview,
+    /// The cache of fetched bodies, and the filter that says which ones this host needs.
     bodies: Bodies,
     /// The topics that this agent watches; `None` means all.
-    followed: Option<BTreeSet<ExportTopic>>,
-    /// See [`Roster::without_fields`].
+    followed_topics: Option<BTreeSet<ExportTopic>>,
+    /// Whether the fields of each export are discarded as soon as its record is decoded.
     drops_fields: bool,
 }
 
@@ -92,7 +99,8 @@ pub struct PublishedExport<'a> {
 
 // Changes in the store.
 impl Roster {
-    /// Creates a roster that discards the fields of all exports. [`Roster::own`] needs none.
+    /// Creates a roster that discards the fields of all exports. A host tracks its own exports in
+    /// such a roster, because publishing compares only their digests.
     pub fn without_fields() -> Self {
         Roster { drops_fields: true, ..Roster::default() }
     }
@@ -109,7 +117,7 @@ impl Roster {
         self.update_live_exports()
     }
 
-    /// Replaces everything below `prefix` with this snapshot.
+    /// Replaces all keys that start with `prefix` by this fresh read from the store.
     pub fn replace(&mut self, prefix: &str, snapshot: Snapshot) -> bool {
         let stored_keys: BTreeSet<&str> =
             snapshot.entries.iter().map(|entry| entry.key.as_str()).collect();
@@ -142,23 +150,28 @@ impl Roster {
         }
 
         // The hosts have forgotten the dropped exports, so the update below would not remove them.
-        let count_before = self.live.len();
-        self.live.retain(|address, _| is_followed(address));
-        let has_dropped_exports = self.live.len() != count_before;
+        let count_before = self.live_exports.len();
+        self.live_exports.retain(|address, _| is_followed(address));
+        let has_dropped_exports = self.live_exports.len() != count_before;
 
-        self.followed = Some(topics);
+        self.followed_topics = Some(topics);
         let has_changed = self.update_live_exports();
         has_changed || has_dropped_exports
     }
 
     /// Replaces the set of decommissioned hosts, whose exports count as withdrawn.
     pub fn decommission(&mut self, decommissioned: &BTreeSet<HostName>) -> bool {
-        let before = self.hosts.iter().filter(|(_, host)| host.decommissioned);
-        let before: BTreeSet<HostName> = before.map(|(name, _)| name.clone()).collect();
-        for name in before.symmetric_difference(decommissioned) {
+        let previously_decommissioned: BTreeSet<HostName> = self
+            .hosts
+            .iter()
+            .filter(|(_, host)| host.decommissioned)
+            .map(|(name, _)| name.clone())
+            .collect();
+        for name in previously_decommissioned.symmetric_difference(decommissioned) {
             let host = self.edit_host(name);
             host.decommissioned = decommissioned.contains(name);
-            // The roster forgets a host that has no key in the store, and the flag with it.
+            // The roster forgets a host that has no key in the store, and would lose the flag. So
+            // count the host's settings, which hold the flag in the store, as such a key.
             host.has_settings = host.decommissioned;
         }
         self.update_live_exports()
@@ -184,6 +197,7 @@ impl Roster {
                 let host = self.edit_host(&name);
                 let decoded = Publisher::decode(&entry.value);
                 host.publisher = Some(StoredPublisher { decoded, revision: entry.revision });
+                // The new checksums must match again, even if the last ones were waived.
                 host.counts_as_complete = false;
             }
             Some(Key::Presence(name)) => {
@@ -262,11 +276,11 @@ impl Roster {
         let mut has_changed = false;
         for name in std::mem::take(&mut self.changed_hosts) {
             let Some(host) = self.hosts.get_mut(&name) else { continue };
-            for address in host.adopt_complete_records(self.followed.as_ref()) {
+            for address in host.adopt_complete_records(self.followed_topics.as_ref()) {
                 let current = host.live_export(&address);
                 let previous = match current {
-                    Some(export) => self.live.insert(address.clone(), Arc::clone(export)),
-                    None => self.live.remove(&address),
+                    Some(export) => self.live_exports.insert(address.clone(), Arc::clone(export)),
+                    None => self.live_exports.remove(&address),
                 };
                 has_changed |= previous.as_ref() != current;
                 self.changed_exports.insert(address);
@@ -304,7 +318,7 @@ impl Roster {
     /// Sets the filter that decides for which exports this host fetches the bodies.
     pub fn want(&mut self, filter: BodyFilter) -> bool {
         self.bodies.filter = Some(filter);
-        self.reread_bodies(|_| true)
+        self.refresh_large_exports(|_| true)
     }
 
     /// The bodies that must still be fetched, by digest. Each comes with a host that has
@@ -329,11 +343,12 @@ impl Roster {
     /// Stores a fetched body. If the fetch has failed, `content` holds the error instead of fields.
     pub fn add_body(&mut self, digest: &str, content: Content) -> bool {
         self.bodies.insert(digest, content);
-        self.reread_bodies(|body| body.digest == digest)
+        self.refresh_large_exports(|body| body.digest == digest)
     }
 
-    /// Stores each record with an affected body again, so that it follows the filter and the cache.
-    fn reread_bodies(&mut self, is_affected: impl Fn(&Body) -> bool) -> bool {
+    /// Fills in or clears the fields of each export whose body `is_affected`, after the filter or
+    /// the cache has changed.
+    fn refresh_large_exports(&mut self, is_affected: impl Fn(&Body) -> bool) -> bool {
         let affected: Vec<(Address, StoredRecord)> = self
             .records_with_body()
             .filter(|(_, record)| record.body.as_ref().is_some_and(&is_affected))
@@ -360,7 +375,7 @@ impl Roster {
 impl Roster {
     /// All live exports, sorted by channel, kind, exporting host and name.
     pub fn exports(&self) -> Exports {
-        Arc::new(self.live.values().cloned().collect())
+        Arc::new(self.live_exports.values().cloned().collect())
     }
 
     /// Returns the addresses for which [`Roster::look_up`] may have changed since the last call.
@@ -380,8 +395,9 @@ impl Roster {
         self.overview.incomplete.iter().map(|name| (name, self.present(name).is_some()))
     }
 
-    /// What the host `name` has in the store, for a [plan](super::publish::plan). The roster knows
-    /// neither the stored bodies nor the host's permissions, so it leaves both empty.
+    /// The exports that the host `name` has in the store, which that host needs to
+    /// [plan](super::publish::plan) its writes. The roster knows neither the stored bodies nor the
+    /// topics that are forbidden to the host, so it leaves both empty.
     pub fn own(&self, name: &HostName) -> StoredExports {
         let Some(host) = self.hosts.get(name) else { return StoredExports::default() };
         let records = host.records.iter();
@@ -402,7 +418,8 @@ impl Roster {
         let Some(publisher) = self.hosts.get(host).and_then(Host::publisher) else {
             return BTreeSet::new();
         };
-        publisher.slots.iter().filter_map(|topic| ExportTopic::parse(topic)).collect()
+        let topic_names = &publisher.slots;
+        topic_names.iter().filter_map(|name| ExportTopic::parse(name)).collect()
     }
 
     /// The presence record of `host`, if there is one.

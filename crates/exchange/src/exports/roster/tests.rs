@@ -142,7 +142,7 @@ fn host_without_records_is_forgotten() {
     roster.apply(vec![put(presence("h1", "s"))]);
     roster.apply(session(1, &["a"]));
     roster.replace("", Snapshot::default());
-    assert!(roster.hosts.is_empty() && roster.live.is_empty());
+    assert!(roster.hosts.is_empty() && roster.live_exports.is_empty());
 }
 
 /// A key and its values over time. The last value is `None` if the key is deleted in the end.

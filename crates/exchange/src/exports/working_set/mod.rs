@@ -10,6 +10,10 @@
 //!   The new version is then *awaited*.
 //! - After a restart, a saved export stays until all records of its host have been read.
 //!
+//! A *topic* is a channel and a kind, such as `default/file`. This host *follows* (watches) only
+//! the topics that its rules need. The fields of a large export are stored outside its record, in a
+//! *body* that must be downloaded separately.
+//!
 //! The cost of an update depends on the size of the change, not on the number of exports.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,7 +34,7 @@ use quorate_template::matching::{ThisHost, is_among};
 mod grace;
 pub mod saved;
 
-/// If more than this many exports have changed, a list is rebuilt instead of edited.
+/// If more exports than this have changed, [`WorkingSet::catch_up`] rebuilds the whole list.
 const LIST_EDITS_MAX: usize = 64;
 
 /// The exports that this host uses.
@@ -43,8 +47,9 @@ pub struct WorkingSet {
     followed: Option<BTreeSet<ExportTopic>>,
     /// The versions in the store that this host may need, but cannot use.
     awaited: BTreeMap<Address, AwaitedExport>,
+    /// The time that remains for each export whose lease has expired.
     grace_periods: GracePeriods,
-    /// The exports whose lease would expire during a stall of a few seconds.
+    /// The exports whose lease would expire if the store stalled for a few seconds.
     short_lived: BTreeSet<Address>,
     /// The exports that may or may not still exist, because records have yet to arrive.
     undecided: BTreeSet<Address>,
@@ -57,7 +62,7 @@ pub struct WorkingSet {
 pub struct Reader<'a> {
     /// This host, with its labels and its key.
     pub me: &'a ThisHost,
-    /// Says which exports a rule may select.
+    /// Tells whether any collect rule may select an export.
     pub wanting: &'a BodyFilter,
     /// The topics that the rules need.
     pub followed: &'a BTreeSet<ExportTopic>,
@@ -76,7 +81,8 @@ enum Usability {
     Usable,
     /// The rules cannot read it, and this host has no files that come from an earlier version.
     Unusable,
-    /// The rules cannot read it, but this host's files may come from an earlier version.
+    /// The rules cannot read it, and the earlier version from which this host's files may come is
+    /// no longer available. Rules wait for such an export, instead of dropping it from their files.
     Lost,
 }
 
@@ -106,7 +112,8 @@ impl WorkingSet {
         for (address, mut used) in saved.exports {
             // The key or the labels of this host may have changed since the export was saved.
             if used.usability == Usability::Usable {
-                used.usability = match find_obstacle(&used.export, false, me) {
+                let has_body = false;
+                used.usability = match find_obstacle(&used.export, has_body, me) {
                     None => Usability::Usable,
                     Some(Obstacle::UnreadableFields) => Usability::Lost,
                     Some(Obstacle::NotForThisHost | Obstacle::UnreadableRecord) => {
@@ -146,6 +153,7 @@ impl WorkingSet {
             }
         }
 
+        // A topic that has been read counts as complete only once nothing is still on its way.
         let has_new_topics = !reader.read.is_subset(&self.complete_topics);
         if has_new_topics && self.has_all_exports(roster) {
             self.complete_topics.extend(reader.read.iter().cloned());
@@ -186,8 +194,9 @@ impl WorkingSet {
         } else if self.exports.contains_key(address) {
             self.grace_periods.start(address, published.life, reader.now);
         } else {
-            // An expired export never enters the set. But without a saved state, an outage hides
-            // which hosts were running before it, so the first read waits for them to return.
+            // An expired export never enters the set. But shortly after an outage of the store, its
+            // host may be alive and about to register again. An agent that reads the topic for the
+            // first time cannot know, so the grace period delays the end of that read.
             if is_first_read && self.grace_periods.is_outage_recent(published.life, reader.now) {
                 self.grace_periods.start(address, published.life, reader.now);
             }
@@ -223,10 +232,12 @@ impl WorkingSet {
         let usability = match (obstacle, previous) {
             (None, _) => Usability::Usable,
             (Some(Obstacle::NotForThisHost), _) => Usability::Unusable,
-            // No rule selects the export now, but a later rule may find a file that contains it.
+            // No rule selects the export now. But a rule that is added later may take over a file
+            // that still contains an earlier version.
             (Some(Obstacle::UnreadableFields), _) if !reader.wanting.wants(&export) => {
                 Usability::Lost
             }
+            // Keep the usable version, and await the new one.
             (Some(_), Some(Usability::Usable)) => {
                 let awaited = AwaitedExport { export, earlier: EarlierVersion::InUse };
                 self.awaited.insert(address.clone(), awaited);
@@ -241,6 +252,7 @@ impl WorkingSet {
         self.insert(UsedExport { export, usability });
     }
 
+    /// Stores a version of an export. A lost export is also awaited.
     fn insert(&mut self, used: UsedExport) {
         let address = used.export.address.clone();
         if used.usability == Usability::Lost {
@@ -271,15 +283,15 @@ impl WorkingSet {
         self.grace_periods.note_outage(now);
     }
 
-    /// Counts down the grace periods by the time that the store has `worked`, and removes the
-    /// exports whose period is over.
-    pub fn count(&mut self, worked: Duration) {
-        for address in self.grace_periods.count_down(worked) {
+    /// Counts down the grace periods, and removes the exports whose period is over. No host can
+    /// register during an outage, so only the time in which the store was available counts.
+    pub fn count(&mut self, store_uptime: Duration) {
+        for address in self.grace_periods.count_down(store_uptime) {
             self.remove(&address);
         }
     }
 
-    /// Whether a stall of a few seconds would make the lease of an export expire.
+    /// Whether the lease of any export would expire if the store stalled for a few seconds.
     pub fn has_short_lifetimes(&self) -> bool {
         !self.short_lived.is_empty()
     }
@@ -318,12 +330,14 @@ impl WorkingSet {
         std::mem::take(&mut self.changed)
     }
 
-    /// Whether more than half of the exports have changed. A few changes never count as most.
+    /// Whether so many exports have changed that saving the whole set is better than saving the
+    /// changes: more than half of them, and more than a few dozen.
     pub fn are_most(&self, changed: &BTreeSet<Address>) -> bool {
         changed.len() > LIST_EDITS_MAX.max(self.exports.len() / 2)
     }
 
-    /// Brings a list of [`WorkingSet::exports`] up to date. Clones of the list are not changed.
+    /// Updates the `changed` addresses in a list that [`WorkingSet::exports`] has returned earlier.
+    /// Clones of the list are not affected.
     pub fn catch_up(&self, list: &mut Exports, changed: &BTreeSet<Address>) {
         if changed.len() > LIST_EDITS_MAX {
             *list = self.exports();
@@ -355,6 +369,7 @@ fn find_obstacle(export: &Export, has_body: bool, me: &ThisHost) -> Option<Obsta
             Err((ReasonCode::CANNOT_DECRYPT, _)) => Some(Obstacle::UnreadableFields),
             Err(_) => Some(Obstacle::NotForThisHost),
         },
+        // The record of an export with a body is valid, so only its body can be at fault.
         Content::Unknown(_) | Content::Broken(_) if has_body => Some(Obstacle::UnreadableFields),
         Content::Unknown(_) | Content::Broken(_) => Some(Obstacle::UnreadableRecord),
     }

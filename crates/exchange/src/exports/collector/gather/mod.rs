@@ -5,10 +5,14 @@
 //! This file decides from which exports and with which template a resource is made, and `render`
 //! makes it. One faulty export must not break the resource for all others, so a failing rule falls
 //! back in two stages: first on a list of exports with which the template still works, and then on
-//! the resource in the running graph, the rule's *last set*.
+//! the resource that is in the running graph.
 //!
-//! A host cannot repair a gathered file while the file's `validate` command rejects the latest
-//! content.
+//! A rule can sort its exports into *named lists*, which its template reads as `lists.NAME`. The
+//! rule and each list can have a *guard*, such as `expect: {min: 1}`, which limits the number of
+//! exports. [`Holds`] remembers the guards and the last working exports between steps.
+//!
+//! One limit remains: a host cannot repair drift in a gathered file while the file's `validate`
+//! command rejects the latest content.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,16 +36,18 @@ mod named_lists;
 mod rejection;
 mod render;
 
-/// Earlier templates, by the resource that they gather.
+/// The templates from before an edit, by the resource that they make. They stay in use until it is
+/// this host's turn in a rolling restart.
 pub type KeptTemplates = BTreeMap<ResourceId, GatherTemplate>;
 
 /// The result of all rules with `gather`.
 #[derive(Default)]
 pub(super) struct GatherOutcome {
+    /// The gathered resources, which can still lose a conflict with another resource.
     pub(super) candidates: Vec<Candidate>,
     /// The error of each rule that fails with its present exports, even if it has a fallback.
-    pub(super) held: Vec<HeldExport>,
-    /// The resources that differ from their rule's result, because a kept template has made them.
+    pub(super) errors: Vec<HeldExport>,
+    /// The resources that were made with [`KeptTemplates`], and would differ with the edited ones.
     pub(super) outdated: Vec<ResourceId>,
 }
 
@@ -58,7 +64,7 @@ pub(super) fn gather_resources(
     for (rule, exports_of_rule) in context.rules.all.iter().zip(selected) {
         let Rule::Full(rule) = rule else { continue };
         let Some(fields) = &rule.gather else { continue };
-        // A named list only selects exports for the rule that it belongs to.
+        // Each named list is compiled as a rule of its own, but only selects exports.
         if rule.declared.list_of.is_some() {
             continue;
         }
@@ -92,8 +98,8 @@ pub(super) fn gather_resources(
                     GatherState { exports: Some(exports), is_falling_back: false };
             }
             Err(error) => {
-                outcome.candidates.extend(fall_back(&template, &exports, &error, holds));
-                outcome.held.push(error.reason);
+                outcome.candidates.extend(find_fallback(&template, &exports, &error, holds));
+                outcome.errors.push(error.reason);
             }
         }
     }
@@ -115,8 +121,8 @@ fn make_with_kept_template(
     let mut declared = FullRule::clone(&current.rule.declared);
     declared.gather.as_mut()?.fields.clone_from(&kept.fields);
     declared.bindings.clone_from(&kept.bindings);
-    // The exports are selected already, and the present filter may read values that the earlier
-    // bindings lack.
+    // Use a filter that matches everything. The exports are selected already, and the present
+    // filter may read variables that the earlier template's `bindings` lack.
     declared.filter = Where::All(Vec::new());
     let rule = Arc::new(CompiledRule::new(&Arc::new(declared)).ok()?);
 
@@ -125,19 +131,20 @@ fn make_with_kept_template(
     Some(Candidate { rule: Some(Arc::clone(current.rule)), ..candidate })
 }
 
-/// Returns the resource of a rule that has failed with its present `exports`, if it may have one.
-fn fall_back(
+/// Finds a substitute for the resource of a rule that has failed with its present `exports`. The
+/// result is empty if there is none.
+fn find_fallback(
     template: &Template<'_>,
     exports: &[Arc<Export>],
     error: &GatherError,
     holds: &mut Holds,
 ) -> Vec<Candidate> {
     let rule = template.rule;
-    let gathered = holds.gather_state_mut(&rule.declared);
-    gathered.is_falling_back = true;
+    let state = holds.gather_state_mut(&rule.declared);
+    state.is_falling_back = true;
 
-    if let Some(last) = &gathered.exports
-        && let Some(usable) = find_usable_exports(template, exports, last, error.failure)
+    if let Some(last_working) = &state.exports
+        && let Some(usable) = find_usable_exports(template, exports, last_working, error.failure)
         && satisfies_guards(template, &usable, holds)
         && let Ok(candidate) = template.make_resource(&usable)
     {
@@ -155,31 +162,34 @@ fn fall_back(
     }
 }
 
-/// Finds a list between the `last` exports, with which the template has worked, and the `current`
-/// ones, with which it fails. `None` if the exports are not the cause, as after an edit.
+/// Starts from the `last_working` exports, and applies as many changes from the `current` ones as
+/// the template can handle. `None` if the exports are not the cause, as after a faulty edit.
 fn find_usable_exports(
     template: &Template<'_>,
     current: &[Arc<Export>],
-    last: &[Arc<Export>],
+    last_working: &[Arc<Export>],
     failure: Failure,
 ) -> Option<Vec<Arc<Export>>> {
-    if failure != Failure::Limit {
+    if failure != Failure::LimitExceeded {
         let try_exports = |exports: &[Arc<Export>]| match template.make_resource(exports) {
             Ok(_) => Ok(()),
             Err(error) => Err(error.failure),
         };
-        match revert_faulty_exports(current, last, try_exports) {
+        match revert_faulty_exports(current, last_working, try_exports) {
             Ok(usable) => return Some(usable),
             Err(Failure::InvalidField | Failure::Other) => return None,
-            Err(Failure::Limit) => {}
+            Err(Failure::LimitExceeded) => {}
         }
     }
 
-    // No single export is to blame for an exceeded limit, so only the withdrawals take effect.
-    Some(apply_only_withdrawals(current, last, |address| policy_allows(template.context, address)))
+    // The template exceeds one of its limits, such as that on computation. No single export is to
+    // blame for that, so only the withdrawals take effect.
+    Some(apply_only_withdrawals(current, last_working, |address| {
+        policy_allows(template.context, address)
+    }))
 }
 
-/// Whether the `expect` of the rule, and that of each of its named lists, accepts these exports.
+/// Whether the guards of the rule and of all its named lists accept this many exports.
 fn satisfies_guards(template: &Template<'_>, exports: &[Arc<Export>], holds: &mut Holds) -> bool {
     let mut tolerates = |rule: &Arc<FullRule>, count| {
         holds.guard_of(rule).tolerates(rule.expect, count, template.context.now)

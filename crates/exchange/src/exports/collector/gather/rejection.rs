@@ -61,7 +61,7 @@ pub(super) fn explain_render_error(
 ) -> Rejection {
     if let RenderError::Open(TemplateError::Limit(why)) = &error {
         let text = format!("{why}; simplify the template, or select fewer exports");
-        return Rejection { failure: Failure::Limit, ..(ReasonCode::Xc05, text).into() };
+        return Rejection { failure: Failure::LimitExceeded, ..(ReasonCode::Xc05, text).into() };
     }
 
     let lacks_variable = matches!(&error, RenderError::Open(TemplateError::Undefined(name))

@@ -106,7 +106,7 @@ struct Draft<'a> {
     used_bodies: BTreeSet<String>,
     /// The checksum of each topic, for the publisher record.
     checksums: BTreeMap<String, Sum>,
-    /// An export whose record is up to date; see [`RecordChanges::rewrite`].
+    /// Any export whose record is up to date. It may be written again to announce a new generation.
     last_unchanged: Option<(&'a Address, &'a WantedExport)>,
     /// The size of the exports so far, which [`HOST_BYTES_MAX`] limits.
     total_bytes: usize,
@@ -140,7 +140,8 @@ impl<'a> Draft<'a> {
     fn publish(&mut self, address: &'a Address, export: &'a WantedExport) -> Result<(), String> {
         reserve_space(&mut self.total_bytes, address, export)?;
 
-        // Most records are unchanged, and need no encoding. But a body may lack a piece.
+        // Most records are unchanged, and need no encoding. But a body is stored in pieces, of
+        // which one may be missing, so an export with a body is always encoded.
         let digest = export.digest();
         let is_up_to_date = self.writer.is_up_to_date(address, &digest, export.life);
         if !is_up_to_date || self.stored.records[address].body.is_some() {
@@ -238,6 +239,9 @@ impl<'a> Draft<'a> {
             return plan;
         }
 
+        // Collecting hosts wait for the rest of a change only once they see its generation, and a
+        // deletion carries none. So deletions that need several transactions begin with the rewrite
+        // of an unchanged record.
         let mut changes = RecordChanges { puts, deletes, rewrite: None };
         if changes.puts.is_empty()
             && let Some((address, export)) = self.last_unchanged
