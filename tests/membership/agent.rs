@@ -18,7 +18,7 @@ use quorate_cluster::records::keys::{
     AwayRecord, ClusterRecord, HostRecord, LeaveRecord, NominateRecord, PerHost, SizeRecord,
     SpareRecord, VERSION,
 };
-use quorate_cluster::startup::{Contact, DataOwner, Listed, Server, Start, StartFacts};
+use quorate_cluster::startup::{Contact, DataOwner, EtcdAvailability, Listed, Start, StartFacts};
 use quorate_cluster::state_folder::Phase;
 use quorate_cluster::{leave, startup};
 use quorate_protocol::status::Role;
@@ -80,12 +80,15 @@ impl World {
             phase: host.folder.phase,
             data: if host.folder.data.is_some() { DataOwner::Ours } else { DataOwner::None },
             knows_cluster: host.folder.uuid.is_some(),
-            seeds: i > 0,
+            has_seeds: i > 0,
             contact,
-            server: Server::Etcd,
+            etcd: EtcdAvailability::Usable,
         };
         let first = startup::decide(facts);
-        if matches!(first, Start::RefuseData | Start::RefuseLost | Start::RefuseForeign) {
+        if matches!(
+            first,
+            Start::RefuseUnknownData | Start::RefuseLostData | Start::RefuseForeignCluster
+        ) {
             // A supervisor starts the agent again later.
             return;
         }
@@ -128,29 +131,41 @@ impl World {
     }
 
     fn obey(&mut self, i: usize, agent: &mut Agent, command: Command) -> Option<Event> {
-        use Command::{Accept, Archive, Clear, Follow, Found, Spawn};
-        let writes =
-            matches!(command, Found | Follow | Spawn(_) | Accept { .. } | Clear(_) | Archive(_));
+        use Command::{
+            ArchiveAndForgetMember, ArchiveDataOnly, CreateCluster, SaveMemberIds, SaveNomination,
+            SpawnEtcd,
+        };
+        let writes = matches!(
+            command,
+            CreateCluster
+                | SaveNomination
+                | SpawnEtcd(_)
+                | SaveMemberIds { .. }
+                | ArchiveDataOnly(_)
+                | ArchiveAndForgetMember(_)
+        );
         if writes && self.disk_is_full() {
             let name = self.hosts[i].name.clone();
             self.note(format_args!("{name}: no space for {command:?}"));
-            return Some(Event::Refused);
+            return Some(Event::WriteFailed);
         }
         match command {
-            Command::Say(role, _) => {
+            Command::SetRole(role, _) => {
                 agent.role = role;
                 return None;
             }
             // These commands wait for an answer from the cluster, so they produce no event yet.
-            Command::Seek | Command::Offer { .. } | Command::GiveUp(_) => return None,
-            Command::Tell(..) | Command::UseOwn => return None,
-            Command::Found => {
+            Command::FindCluster | Command::Offer { .. } | Command::RequestRemoval(_) => {
+                return None;
+            }
+            Command::LogFailure(..) | Command::UseLocalEtcd => return None,
+            Command::CreateCluster => {
                 let uuid = self.uuid();
                 let folder = &mut self.hosts[i].folder;
                 (folder.data, folder.member, folder.uuid) = (None, None, Some(uuid));
                 folder.phase = Phase::Bootstrapping;
             }
-            Command::Follow => {
+            Command::SaveNomination => {
                 let order = agent.order.take()?;
                 let folder = &mut self.hosts[i].folder;
                 let url = |one: &String| one.split_once('=').map(|(_, url)| url.to_owned());
@@ -158,8 +173,8 @@ impl World {
                 (folder.data, folder.member) = (None, Some(order.member));
                 (folder.uuid, folder.phase) = (Some(order.uuid), Phase::Joining);
             }
-            Command::Spawn(mode) => self.spawn(i, mode),
-            Command::Accept { mode, .. } => {
+            Command::SpawnEtcd(mode) => self.spawn(i, mode),
+            Command::SaveMemberIds { mode, .. } => {
                 let host = &mut self.hosts[i];
                 host.folder.member = host.child.as_ref().and_then(|c| c.member);
                 // With `Mode::New`, the host is creating the cluster. It counts as a member only
@@ -169,14 +184,14 @@ impl World {
                 }
                 host.folder.phase = Phase::Member;
             }
-            Command::Kill => {
+            Command::KillEtcd => {
                 self.hosts[i].child = None;
                 return Some(self.end(i, Cause::Signal));
             }
-            Command::Clear(_) => self.hosts[i].folder.data = None,
-            Command::Archive(_) => self.archive(i),
+            Command::ArchiveDataOnly(_) => self.hosts[i].folder.data = None,
+            Command::ArchiveAndForgetMember(_) => self.archive(i),
             // Hosts do not change their addresses in this simulation.
-            Command::Readdress | Command::Correct => {}
+            Command::UpdateUrlsViaPeers | Command::UpdateUrlsViaLocalEtcd => {}
         }
         Some(Event::Done)
     }
@@ -187,7 +202,7 @@ impl World {
         let voters = self.etcd.voters();
         let others = voters.iter().filter(|id| Some(**id) != host.folder.member);
         let up = others.filter(|id| self.probe(host.group, **id).is_some()).count();
-        Event::EtcdExited { cause, others: up >= quorum(voters.len()) }
+        Event::EtcdExited { cause, others_have_quorum: up >= quorum(voters.len()) }
     }
 
     fn archive(&mut self, i: usize) {
@@ -213,11 +228,11 @@ impl World {
             let ended = self.end(i, cause);
             self.tell(i, agent, ended);
         }
-        if agent.membership.until().is_some_and(|until| until <= self.clock(agent)) {
-            self.tell(i, agent, Event::Time);
+        if agent.membership.deadline().is_some_and(|until| until <= self.clock(agent)) {
+            self.tell(i, agent, Event::TimerFired);
         }
-        if agent.membership.looks().is_some() {
-            let look = Event::Look { health: self.health(i), quorum: self.led(i) };
+        if agent.membership.probe_timing().is_some() {
+            let look = Event::Probed { health: self.health(i), quorum: self.led(i) };
             self.tell(i, agent, look);
         }
         self.go_on(i, agent);
@@ -230,27 +245,27 @@ impl World {
     fn health(&self, i: usize) -> Option<Health> {
         let host = &self.hosts[i];
         let probe = self.probe(host.group, host.child.as_ref()?.member?)?;
-        Some(Health { ours: true, led: probe.leader != 0, learner: probe.learner })
+        Some(Health { has_expected_ids: true, led: probe.leader != 0, learner: probe.learner })
     }
 
     /// Advances the agent's current command, if that command is waiting for an answer from the
     /// cluster.
     fn go_on(&mut self, i: usize, agent: &mut Agent) {
         let done = match agent.membership.pending_command() {
-            Some(Command::Accept { .. }) if self.ask(i) == Some(Luck::Good) => {
+            Some(Command::SaveMemberIds { .. }) if self.ask(i) == Some(Luck::Good) => {
                 self.found(i);
                 Some(Event::Done)
             }
-            Some(Command::GiveUp(reason)) => {
+            Some(Command::RequestRemoval(reason)) => {
                 let taken = self.give_up(i, reason, agent.claim);
-                Some(if taken { Event::Done } else { Event::Silent })
+                Some(if taken { Event::Done } else { Event::ClusterUnreachable })
             }
-            Some(Command::Seek) if self.led(i) => {
+            Some(Command::FindCluster) if self.led(i) => {
                 let known = self.etcd.get(&keys::cluster());
                 let record: Option<ClusterRecord> = known.and_then(|e| keys::read(&e.value));
                 record.map(|record| {
                     let ours = self.hosts[i].folder.uuid.get_or_insert(record.uuid.clone());
-                    if *ours == record.uuid { Event::Done } else { Event::Barred }
+                    if *ours == record.uuid { Event::Done } else { Event::Blocked }
                 })
             }
             Some(Command::Offer { since, not_before }) => {
@@ -287,7 +302,7 @@ impl World {
             not_before,
             etcd: "3.5.30".into(),
         };
-        self.write(i, &writes::volunteer(&name, &offer, claim)).is_ok_and(|done| done.applied)
+        self.write(i, &writes::offer_as_spare(&name, &offer, claim)).is_ok_and(|done| done.applied)
     }
 
     fn found(&mut self, i: usize) {
@@ -308,7 +323,7 @@ impl World {
             by: String::new(),
             at: 0,
         };
-        self.etcd.txn(&writes::found(&cluster, &size));
+        self.etcd.txn(&writes::create_cluster_records(&cluster, &size));
         self.hosts[i].folder.phase = Phase::Member;
     }
 
@@ -361,8 +376,8 @@ impl World {
     /// Handles a host that has offered to become a member. Checks whether the offer is still valid,
     /// and whether the controller has chosen this host.
     fn follow_orders(&mut self, i: usize, agent: &mut Agent) {
-        if agent.membership.awaits_claim() && agent.claim != agent.held {
-            self.tell(i, agent, Event::Claim);
+        if agent.membership.watches_name_claim() && agent.claim != agent.held {
+            self.tell(i, agent, Event::NameClaimChanged);
         }
         if !agent.membership.awaits_nomination() || !self.led(i) {
             return;
@@ -371,7 +386,7 @@ impl World {
         agent.order = order.and_then(|e| keys::read(&e.value));
         let order = agent.order.as_ref();
         let order = order.map(|o| Nomination { seq: o.seq, member: o.member });
-        self.tell(i, agent, Event::Order(order));
+        self.tell(i, agent, Event::Nomination(order));
     }
 
     /// Writes to the store. After an error, the write may still have happened.
@@ -516,7 +531,7 @@ impl World {
         let alone = member.is_some_and(|id| self.etcd.voters() == [id]);
         let seen = member.and_then(|id| self.see(i, id));
         let goes = seen.is_some_and(|seen| {
-            let id = seen.own.member;
+            let id = seen.local_member.member;
             plan::lets_go(&clocks().observe(&seen, Duration::ZERO), id)
         });
         let votes = member.is_some_and(|id| self.etcd.voters().contains(&id));

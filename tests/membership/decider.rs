@@ -7,7 +7,7 @@ use std::time::Duration;
 use quorate_cluster::leader::change::TicketOutcome;
 use quorate_cluster::leader::clocks::{Clocks, Settings};
 use quorate_cluster::leader::decide::{Action, DecisionInput, decide};
-use quorate_cluster::leader::writes::{Closing, LeaderClaim};
+use quorate_cluster::leader::writes::{ClosingUpdates, LeaderClaim};
 use quorate_cluster::leader::{change, writes};
 use quorate_cluster::records::keys;
 use quorate_cluster::records::keys::{ChangeKind, ChangeRecord, ControllerRecord, PerHost};
@@ -92,8 +92,8 @@ impl World {
         let now = self.clock(agent);
         let void = |_: &_| false;
         let kept = seen.records.endpoints.as_ref().map(|kept| kept.revision);
-        let list = seen.new_endpoints();
-        let tidy = writes::sweep(seen.stale(void), fence)
+        let list = seen.updated_endpoints_record();
+        let tidy = writes::sweep(seen.stale_keys(void), fence)
             .into_iter()
             .chain(list.and_then(|list| writes::endpoints(&list, kept, fence)));
         for txn in tidy {
@@ -103,15 +103,15 @@ impl World {
         let what = match seen.records.change.clone() {
             Some(Versioned { record: ticket, revision, .. }) => {
                 let age = decider.clocks.age(revision, now);
-                match change::judge(&seen, &ticket, &observation, age) {
-                    TicketOutcome::Order => What::Order(ticket, revision),
+                match change::check_ticket(&seen, &ticket, &observation, age) {
+                    TicketOutcome::Send => What::Order(ticket, revision),
                     TicketOutcome::Done(order) => {
-                        let closing = change::closing(&seen, &ticket, order);
+                        let closing = change::closing_updates(&seen, &ticket, order);
                         self.close(i, decider, (&ticket, revision), &closing, fence);
                         return;
                     }
-                    TicketOutcome::CallOff => {
-                        let none = Closing::default();
+                    TicketOutcome::Cancel => {
+                        let none = ClosingUpdates::default();
                         self.close(i, decider, (&ticket, revision), &none, fence);
                         return;
                     }
@@ -147,7 +147,7 @@ impl World {
         records.cluster.as_ref()?;
         let mut members = self.etcd.members.clone();
         members.iter_mut().for_each(|m| m.status = self.probe(group, m.id));
-        Some(Topology { own, records, members })
+        Some(Topology { local_member: own, records, members })
     }
 
     fn take_control(&mut self, i: usize, agent: &Agent, seen: &Topology) -> Option<LeaderClaim> {
@@ -156,8 +156,8 @@ impl World {
             v: keys::VERSION,
             host: self.hosts[i].name.clone(),
             instance: self.hosts[i].folder.instance.clone(),
-            member: seen.own.member,
-            term: seen.own.term,
+            member: seen.local_member.member,
+            term: seen.local_member.term,
         };
         let earlier = seen.records.controller.as_ref();
         if let Some(earlier) = earlier
@@ -178,15 +178,19 @@ impl World {
         match what {
             What::Act(Action::MoveLeader { to }) if fresh && self.can_lead(i, to) => {
                 self.etcd.elect(to, self.now);
-                let _unanswered = self.write(i, &writes::release(fence));
+                let _unanswered = self.write(i, &writes::release_controller_role(fence));
                 self.note(format_args!("{to} leads now, handed over"));
             }
             What::Act(action) if fresh => {
                 let name = self.hosts[i].name.clone();
                 let seconds = self.now / 1000;
-                let Some(ticket) = change::ticket(&action, &seen, &name, seconds) else { return };
+                let Some(ticket) = change::new_ticket(&action, &seen, &name, seconds) else {
+                    return;
+                };
                 let busy = self.etcd.get(&keys::change()).is_some();
-                let Ok(opened) = self.write(i, &writes::open(&ticket, fence)) else { return };
+                let Ok(opened) = self.write(i, &writes::open_ticket(&ticket, fence)) else {
+                    return;
+                };
                 if opened.applied && busy {
                     self.blame("a second change is opened".into());
                 }
@@ -237,7 +241,7 @@ impl World {
                 let peer = ticket.peer.first().cloned().unwrap_or_default();
                 self.etcd
                     .add_learner(&peer)
-                    .map(|id| Some(change::order(seen, ticket, id, &self.etcd.members)))
+                    .map(|id| Some(change::build_nomination(seen, ticket, id, &self.etcd.members)))
             }
             ChangeKind::Promote => {
                 let ready = self.caught_up(ticket.member);
@@ -252,8 +256,8 @@ impl World {
         self.changes += 1;
         self.note(format_args!("voters {voters:?}"));
         if luck == Luck::Good {
-            let next = change::next(ticket, seen, observation, self.now / 1000);
-            let closing = Closing { next, ..change::closing(seen, ticket, order) };
+            let next = change::follow_up_change(ticket, seen, observation, self.now / 1000);
+            let closing = ClosingUpdates { next, ..change::closing_updates(seen, ticket, order) };
             let closed = self.close(i, decider, (ticket, revision), &closing, fence);
             if let (Some(next), Some(revision)) = (&closing.next, closed) {
                 self.order(i, decider, looked, (next, revision), fence);
@@ -266,11 +270,11 @@ impl World {
         i: usize,
         decider: &mut Decider,
         (ticket, revision): (&ChangeRecord, i64),
-        closing: &Closing,
+        closing: &ClosingUpdates,
         fence: LeaderClaim,
     ) -> Option<i64> {
-        let ended = change::ended(ticket, change::DONE, self.now / 1000);
-        let done = self.write(i, &writes::close(&ended, revision, closing, fence)).ok();
+        let ended = change::history_entry(ticket, change::DONE, self.now / 1000);
+        let done = self.write(i, &writes::close_ticket(&ended, revision, closing, fence)).ok();
         let closed = done.filter(|done| done.applied);
         if closed.is_some() {
             self.judge_claim(fence);

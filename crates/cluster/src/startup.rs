@@ -20,17 +20,19 @@ pub(crate) const KEEP_THE_DATA: &str = "this host may have the last copy of its 
 
 /// Chooses the first step of a starting agent.
 pub fn decide(facts: StartFacts) -> Start {
-    use Start::{Archive, CreateCluster, CreateClusterAgain, DiskLost, FinishLeaving, Spawn};
+    use Start::{
+        ArchiveData, CreateCluster, CreateClusterAgain, FinishLeaving, ReplaceLostMember, StartEtcd,
+    };
 
-    match (facts.server, decide_as_if_etcd_can_run(facts)) {
-        (Server::Never, CreateCluster) => Start::RefuseNoSeeds,
-        (Server::Nowhere, CreateCluster | CreateClusterAgain) => Start::RefuseNoEtcd,
+    match (facts.etcd, decide_as_if_etcd_can_run(facts)) {
+        (EtcdAvailability::Forbidden, CreateCluster) => Start::RefuseNoSeeds,
+        (EtcdAvailability::Missing, CreateCluster | CreateClusterAgain) => Start::RefuseNoEtcd,
         // A host that cannot run etcd acts as a client. The host keeps any old etcd data, since
         // someone may install etcd again.
         (
-            Server::Never | Server::Nowhere,
-            CreateClusterAgain | Spawn | Archive | DiskLost | FinishLeaving,
-        ) => Start::Seek,
+            EtcdAvailability::Forbidden | EtcdAvailability::Missing,
+            CreateClusterAgain | StartEtcd | ArchiveData | ReplaceLostMember | FinishLeaving,
+        ) => Start::FindCluster,
         (_, first_step) => first_step,
     }
 }
@@ -42,40 +44,40 @@ fn decide_as_if_etcd_can_run(facts: StartFacts) -> Start {
     let has_own_data = facts.data == DataOwner::Ours;
 
     match facts.phase {
-        Phase::None if facts.data != DataOwner::None => Start::RefuseData,
-        Phase::None if facts.contact == Foreign => Start::RefuseForeign,
-        Phase::None if facts.seeds || facts.knows_cluster => Start::Seek,
+        Phase::None if facts.data != DataOwner::None => Start::RefuseUnknownData,
+        Phase::None if facts.contact == Foreign => Start::RefuseForeignCluster,
+        Phase::None if facts.has_seeds || facts.knows_cluster => Start::FindCluster,
         Phase::None => Start::CreateCluster,
 
         Phase::Bootstrapping => Start::CreateClusterAgain,
 
         Phase::Joining => match facts.contact {
-            Answers(Listed::Yes) if facts.data == DataOwner::Foreign => Start::Archive,
+            Answers(Listed::Yes) if facts.data == DataOwner::Foreign => Start::ArchiveData,
             // A new member needs no data yet, because it copies the data from the leader.
-            Answers(Listed::Yes) => Start::Spawn,
-            Answers(Listed::No) => Start::Archive,
-            Silent | Foreign if has_own_data => Start::Spawn,
-            Silent => Start::Seek,
-            Foreign => Start::RefuseForeign,
+            Answers(Listed::Yes) => Start::StartEtcd,
+            Answers(Listed::No) => Start::ArchiveData,
+            Silent | Foreign if has_own_data => Start::StartEtcd,
+            Silent => Start::FindCluster,
+            Foreign => Start::RefuseForeignCluster,
         },
 
         Phase::Member => match facts.contact {
-            Answers(Listed::No) => Start::Archive,
+            Answers(Listed::No) => Start::ArchiveData,
             // Start etcd even if only another cluster answers: the real peers may not be up yet.
             // This does no harm, because etcd rejects peers with a different cluster ID.
-            _ if has_own_data => Start::Spawn,
-            Answers(Listed::Yes) => Start::DiskLost,
-            Silent => Start::RefuseLost,
-            Foreign => Start::RefuseForeign,
+            _ if has_own_data => Start::StartEtcd,
+            Answers(Listed::Yes) => Start::ReplaceLostMember,
+            Silent => Start::RefuseLostData,
+            Foreign => Start::RefuseForeignCluster,
         },
 
         Phase::Leaving => match facts.contact {
-            Answers(Listed::No) => Start::Archive,
+            Answers(Listed::No) => Start::ArchiveData,
             // The member may not have been removed yet, and the cluster may need its vote to commit
             // that removal.
-            _ if has_own_data => Start::Spawn,
+            _ if has_own_data => Start::StartEtcd,
             Answers(Listed::Yes) => Start::FinishLeaving,
-            Silent | Foreign => Start::Seek,
+            Silent | Foreign => Start::FindCluster,
         },
     }
 }
@@ -89,24 +91,24 @@ pub enum Start {
     /// because no host can have joined yet.
     CreateClusterAgain,
     /// Contact the seeds and stored endpoints until one answers. Then offer to become a member.
-    Seek,
+    FindCluster,
     /// Start etcd with the stored list of members.
-    Spawn,
+    StartEtcd,
     /// This host's etcd data is no longer valid. Archive it, then offer to join as a new member.
-    Archive,
+    ArchiveData,
     /// The etcd data is missing. Ask the cluster to remove this host's old member, then offer to
     /// join as a new member.
-    DiskLost,
+    ReplaceLostMember,
     /// This host began to leave the cluster before the agent last stopped. The host has lost its
     /// etcd data, but is still in the member list. Ask the cluster to remove the old member, then
     /// offer to join as a new member.
     FinishLeaving,
     /// Reject the start: the state directory has etcd data, but no record of a membership.
-    RefuseData,
+    RefuseUnknownData,
     /// Reject the start: this member's etcd data is missing, and no host answers.
-    RefuseLost,
+    RefuseLostData,
     /// Reject the start: all hosts that answer belong to another cluster.
-    RefuseForeign,
+    RefuseForeignCluster,
     /// Reject the start: `--no-server` is set, but the host has neither seeds nor a saved cluster
     /// to contact.
     RefuseNoSeeds,
@@ -122,16 +124,18 @@ impl Start {
             Start::CreateClusterAgain => {
                 "create the cluster again, because the last attempt was interrupted"
             }
-            Start::Seek => "look for the cluster",
-            Start::Spawn => "start etcd with its existing data",
-            Start::Archive => "archive the outdated etcd data",
-            Start::DiskLost => {
+            Start::FindCluster => "look for the cluster",
+            Start::StartEtcd => "start etcd with its existing data",
+            Start::ArchiveData => "archive the outdated etcd data",
+            Start::ReplaceLostMember => {
                 "ask to join as a new member, because this host has lost its etcd data"
             }
             Start::FinishLeaving => "finish leaving the cluster",
-            Start::RefuseData => "exit, because the origin of the existing etcd data is unknown",
-            Start::RefuseLost => "exit, because the etcd data is missing and no host answers",
-            Start::RefuseForeign => "exit, because the seeds belong to another cluster",
+            Start::RefuseUnknownData => {
+                "exit, because the origin of the existing etcd data is unknown"
+            }
+            Start::RefuseLostData => "exit, because the etcd data is missing and no host answers",
+            Start::RefuseForeignCluster => "exit, because the seeds belong to another cluster",
             Start::RefuseNoSeeds => "exit, because --no-server needs --seeds",
             Start::RefuseNoEtcd => "exit, because no usable etcd is installed",
         }
@@ -148,11 +152,11 @@ pub struct StartFacts {
     /// The state directory belongs to a cluster.
     pub knows_cluster: bool,
     /// Whether `--seeds` contains at least one other host.
-    pub seeds: bool,
+    pub has_seeds: bool,
     /// What the agent learned when it asked other hosts for the member list.
     pub contact: Contact,
     /// Whether this host can run etcd.
-    pub server: Server,
+    pub etcd: EtcdAvailability,
 }
 
 impl fmt::Display for StartFacts {
@@ -170,31 +174,31 @@ impl fmt::Display for StartFacts {
             DataOwner::Ours => "it has etcd data",
             DataOwner::Foreign => "its etcd data has the wrong member ID",
         };
-        let seeds = if self.seeds { "seeds are set" } else { "no seeds are set" };
+        let seeds = if self.has_seeds { "seeds are set" } else { "no seeds are set" };
         let contact = match self.contact {
             Contact::Silent => "no other host answers",
             Contact::Foreign => "the hosts that answer are in another cluster",
             Contact::Answers(Listed::Yes) => "the cluster lists this host as a member",
             Contact::Answers(Listed::No) => "the cluster does not list this host as a member",
         };
-        let server = match self.server {
-            Server::Etcd => "etcd is installed",
-            Server::Never => "--no-server is set",
-            Server::Nowhere => "no usable etcd is installed",
+        let etcd = match self.etcd {
+            EtcdAvailability::Usable => "etcd is installed",
+            EtcdAvailability::Forbidden => "--no-server is set",
+            EtcdAvailability::Missing => "no usable etcd is installed",
         };
-        write!(formatter, "this host {phase}; {data}; {seeds}; {contact}; {server}")
+        write!(formatter, "this host {phase}; {data}; {seeds}; {contact}; {etcd}")
     }
 }
 
 /// Whether a host can run etcd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Server {
+pub enum EtcdAvailability {
     /// The host has an etcd program.
-    Etcd,
+    Usable,
     /// `--no-server` forbids running etcd.
-    Never,
+    Forbidden,
     /// The host has no etcd program.
-    Nowhere,
+    Missing,
 }
 
 /// Whether the etcd data in a state directory was written by this host's member or by another
@@ -295,7 +299,8 @@ mod tests {
         [Phase::None, Phase::Bootstrapping, Phase::Joining, Phase::Member, Phase::Leaving];
     const CONTACTS: [Contact; 4] = [Silent, Foreign, Answers(Listed::Yes), Answers(Listed::No)];
 
-    const SERVERS: [Server; 3] = [Server::Etcd, Server::Never, Server::Nowhere];
+    const SERVERS: [EtcdAvailability; 3] =
+        [EtcdAvailability::Usable, EtcdAvailability::Forbidden, EtcdAvailability::Missing];
     const DATA: [DataOwner; 3] = [DataOwner::None, DataOwner::Ours, DataOwner::Foreign];
 
     fn all() -> Vec<StartFacts> {
@@ -303,14 +308,14 @@ mod tests {
         for bits in 0..4 {
             let bit = |n: u8| bits >> n & 1 == 1;
             for phase in PHASES {
-                for (data, server) in DATA.into_iter().flat_map(|d| SERVERS.map(|s| (d, s))) {
+                for (data, etcd) in DATA.into_iter().flat_map(|d| SERVERS.map(|s| (d, s))) {
                     all.extend(CONTACTS.map(|contact| StartFacts {
                         phase,
                         data,
                         knows_cluster: bit(0),
-                        seeds: bit(1),
+                        has_seeds: bit(1),
                         contact,
-                        server,
+                        etcd,
                     }));
                 }
             }
@@ -322,22 +327,24 @@ mod tests {
     fn only_an_empty_state_directory_creates_a_cluster() {
         for facts in all() {
             let clean = facts.phase == Phase::None && facts.data == DataOwner::None;
-            let alone = !facts.seeds && !facts.knows_cluster && facts.contact != Foreign;
-            let able = facts.server == Server::Etcd;
+            let alone = !facts.has_seeds && !facts.knows_cluster && facts.contact != Foreign;
+            let able = facts.etcd == EtcdAvailability::Usable;
             assert_eq!(decide(facts) == Start::CreateCluster, clean && alone && able, "{facts:?}");
         }
     }
 
     #[test]
     fn client_keeps_old_data_and_looks_for_the_cluster() {
-        for facts in all().into_iter().filter(|f| f.server != Server::Etcd) {
-            let served = decide(StartFacts { server: Server::Etcd, ..facts });
-            let never = facts.server == Server::Never;
+        for facts in all().into_iter().filter(|f| f.etcd != EtcdAvailability::Usable) {
+            let served = decide(StartFacts { etcd: EtcdAvailability::Usable, ..facts });
+            let never = facts.etcd == EtcdAvailability::Forbidden;
             let want = match served {
-                Start::RefuseData | Start::RefuseLost | Start::RefuseForeign => served,
+                Start::RefuseUnknownData | Start::RefuseLostData | Start::RefuseForeignCluster => {
+                    served
+                }
                 Start::CreateCluster if never => Start::RefuseNoSeeds,
                 Start::CreateCluster | Start::CreateClusterAgain if !never => Start::RefuseNoEtcd,
-                _ => Start::Seek,
+                _ => Start::FindCluster,
             };
             assert_eq!(decide(facts), want, "{facts:?}");
         }
@@ -346,7 +353,7 @@ mod tests {
     #[test]
     fn member_without_data_never_starts_etcd_as_existing() {
         for facts in all().into_iter().filter(|f| f.phase == Phase::Member) {
-            let spawned = decide(facts) == Start::Spawn;
+            let spawned = decide(facts) == Start::StartEtcd;
             assert!(!spawned || facts.data == DataOwner::Ours, "{facts:?}");
         }
     }
@@ -355,7 +362,7 @@ mod tests {
     fn etcd_never_starts_with_data_of_another_member() {
         let joined = |phase| matches!(phase, Phase::Joining | Phase::Member | Phase::Leaving);
         for facts in all().into_iter().filter(|f| f.data == DataOwner::Foreign && joined(f.phase)) {
-            assert_ne!(decide(facts), Start::Spawn, "{facts:?}");
+            assert_ne!(decide(facts), Start::StartEtcd, "{facts:?}");
         }
     }
 
@@ -383,14 +390,14 @@ mod tests {
                         replies.iter().map(|&(reply, is_voter)| AskedHost { reply, is_voter }),
                     );
                     let contact = Contact::from_replies(&asked, phase, phase != Phase::None);
-                    let server = Server::Etcd;
+                    let etcd = EtcdAvailability::Usable;
                     decide(StartFacts {
                         phase,
                         data,
                         knows_cluster: true,
-                        seeds: true,
+                        has_seeds: true,
                         contact,
-                        server,
+                        etcd,
                     })
                 };
                 for place in 0..=voters.len() {
@@ -410,32 +417,32 @@ mod tests {
             phase,
             data,
             knows_cluster: phase != Phase::None,
-            seeds: true,
+            has_seeds: true,
             contact,
-            server: Server::Etcd,
+            etcd: EtcdAvailability::Usable,
         };
         use DataOwner::Ours;
         for (phase, data, contact, want) in [
-            (Phase::None, DataOwner::None, Silent, Start::Seek),
-            (Phase::None, DataOwner::None, Answers(Listed::No), Start::Seek),
-            (Phase::None, Ours, Silent, Start::RefuseData),
-            (Phase::None, Ours, Foreign, Start::RefuseData),
+            (Phase::None, DataOwner::None, Silent, Start::FindCluster),
+            (Phase::None, DataOwner::None, Answers(Listed::No), Start::FindCluster),
+            (Phase::None, Ours, Silent, Start::RefuseUnknownData),
+            (Phase::None, Ours, Foreign, Start::RefuseUnknownData),
             (Phase::Bootstrapping, DataOwner::None, Silent, Start::CreateClusterAgain),
             (Phase::Bootstrapping, Ours, Silent, Start::CreateClusterAgain),
-            (Phase::Joining, DataOwner::None, Answers(Listed::Yes), Start::Spawn),
-            (Phase::Joining, Ours, Answers(Listed::Yes), Start::Spawn),
-            (Phase::Joining, DataOwner::None, Answers(Listed::No), Start::Archive),
-            (Phase::Member, Ours, Silent, Start::Spawn),
-            (Phase::Member, Ours, Foreign, Start::Spawn),
-            (Phase::Member, Ours, Answers(Listed::Yes), Start::Spawn),
-            (Phase::Member, Ours, Answers(Listed::No), Start::Archive),
-            (Phase::Member, DataOwner::None, Answers(Listed::Yes), Start::DiskLost),
-            (Phase::Member, DataOwner::None, Silent, Start::RefuseLost),
-            (Phase::Member, DataOwner::Foreign, Answers(Listed::Yes), Start::DiskLost),
-            (Phase::Member, DataOwner::Foreign, Silent, Start::RefuseLost),
-            (Phase::Leaving, Ours, Answers(Listed::Yes), Start::Spawn),
+            (Phase::Joining, DataOwner::None, Answers(Listed::Yes), Start::StartEtcd),
+            (Phase::Joining, Ours, Answers(Listed::Yes), Start::StartEtcd),
+            (Phase::Joining, DataOwner::None, Answers(Listed::No), Start::ArchiveData),
+            (Phase::Member, Ours, Silent, Start::StartEtcd),
+            (Phase::Member, Ours, Foreign, Start::StartEtcd),
+            (Phase::Member, Ours, Answers(Listed::Yes), Start::StartEtcd),
+            (Phase::Member, Ours, Answers(Listed::No), Start::ArchiveData),
+            (Phase::Member, DataOwner::None, Answers(Listed::Yes), Start::ReplaceLostMember),
+            (Phase::Member, DataOwner::None, Silent, Start::RefuseLostData),
+            (Phase::Member, DataOwner::Foreign, Answers(Listed::Yes), Start::ReplaceLostMember),
+            (Phase::Member, DataOwner::Foreign, Silent, Start::RefuseLostData),
+            (Phase::Leaving, Ours, Answers(Listed::Yes), Start::StartEtcd),
             (Phase::Leaving, DataOwner::None, Answers(Listed::Yes), Start::FinishLeaving),
-            (Phase::None, DataOwner::None, Foreign, Start::RefuseForeign),
+            (Phase::None, DataOwner::None, Foreign, Start::RefuseForeignCluster),
         ] {
             let got = decide(facts(phase, data, contact));
             assert_eq!(got, want, "{phase:?} {data:?} {contact:?}");

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use super::decide::{self, Action, DecisionInput, RemovalReason};
-use super::writes::Closing;
+use super::writes::ClosingUpdates;
 use crate::etcd::flags;
 use crate::records::keys::{
     self, ChangeKind, ChangeRecord, HistoryRecord, MemberRecord, NominateRecord, QuarantineRecord,
@@ -18,7 +18,7 @@ const QUARANTINE: (u64, u64) = (10, 600);
 /// The text that marks a membership change as completed in the cluster's history.
 pub const DONE: &str = "done";
 /// The text that marks a membership change as cancelled in the cluster's history.
-pub const CALLED_OFF: &str = "called off";
+pub const CANCELLED: &str = "called off";
 
 /// The next step for a membership change that is under way.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,15 +28,15 @@ pub enum TicketOutcome {
     /// etcd.
     Done(Option<NominateRecord>),
     /// The change is no longer possible or allowed.
-    CallOff,
+    Cancel,
     /// The member list does not show the change yet, so send the request to etcd (possibly again).
-    Order,
+    Send,
 }
 
 /// Creates the ticket for `action`. A ticket is the record in the store that describes a membership
 /// change in progress. Only adding, promoting or removing a member needs a ticket. For any other
 /// action, returns `None`.
-pub fn ticket(
+pub fn new_ticket(
     action: &Action,
     seen: &Topology,
     by: &str,
@@ -69,7 +69,7 @@ pub fn ticket(
 /// needs more voters, returns the [`ChangeRecord`] for adding the next learner. The function
 /// predicts the cluster's state after the promotion, so the controller need not read the cluster
 /// again.
-pub fn next(
+pub fn follow_up_change(
     promotion: &ChangeRecord,
     seen: &Topology,
     observation: &DecisionInput,
@@ -82,7 +82,7 @@ pub fn next(
     if !matches!(action, Action::AddLearner { .. }) {
         return None;
     }
-    let next = ticket(&action, seen, &promotion.by, now_seconds)?;
+    let next = new_ticket(&action, seen, &promotion.by, now_seconds)?;
     // Each change needs a higher `seq` than the one before. Normally `seq` is the store revision at
     // which the controller read the cluster, say 100. The promotion and the addition of the learner
     // are planned from the same read, so both would get 100. Give the addition 101 instead.
@@ -95,7 +95,7 @@ pub fn next(
 
 /// Decides whether the unfinished membership change in `ticket` is done, must be cancelled, or must
 /// be sent to etcd. `age` is the time since this controller first saw the change.
-pub fn judge(
+pub fn check_ticket(
     seen: &Topology,
     ticket: &ChangeRecord,
     observation: &DecisionInput,
@@ -105,12 +105,17 @@ pub fn judge(
     let by_url = seen.members.iter().find(|m| m.peer == ticket.peer);
     match (ticket.kind, by_id, by_url) {
         (ChangeKind::Add, _, Some(member)) => {
-            return TicketOutcome::Done(Some(order(seen, ticket, member.id, &seen.members)));
+            return TicketOutcome::Done(Some(build_nomination(
+                seen,
+                ticket,
+                member.id,
+                &seen.members,
+            )));
         }
         (ChangeKind::Promote, Some(member), _) if !member.learner => {
             return TicketOutcome::Done(None);
         }
-        (ChangeKind::Promote, None, _) => return TicketOutcome::CallOff,
+        (ChangeKind::Promote, None, _) => return TicketOutcome::Cancel,
         (ChangeKind::Remove, None, _) => return TicketOutcome::Done(None),
         _ => {}
     }
@@ -119,14 +124,14 @@ pub fn judge(
     let gone = ticket.kind == ChangeKind::Add && !seen.records.spares.contains_key(&ticket.host);
     let late = age > Duration::from_secs(ticket.deadline);
     if late || gone || !observation.is_still_safe(ticket.kind, ticket.member) {
-        return TicketOutcome::CallOff;
+        return TicketOutcome::Cancel;
     }
-    TicketOutcome::Order
+    TicketOutcome::Send
 }
 
 /// Creates the nomination: the record that tells an added host to start etcd. The nomination
 /// includes the list of all members.
-pub fn order(
+pub fn build_nomination(
     seen: &Topology,
     ticket: &ChangeRecord,
     id: u64,
@@ -153,7 +158,11 @@ pub fn order(
 /// - After a member was added, a [`NominateRecord`] asks its host to start etcd.
 /// - After a failed learner was removed, a [`QuarantineRecord`] delays its host's next attempt.
 /// - After a promotion, the host's earlier failures are cleared.
-pub fn closing(seen: &Topology, ticket: &ChangeRecord, order: Option<NominateRecord>) -> Closing {
+pub fn closing_updates(
+    seen: &Topology,
+    ticket: &ChangeRecord,
+    order: Option<NominateRecord>,
+) -> ClosingUpdates {
     let failure = RemovalReason::FAILURES.into_iter().any(|lost| lost.why() == ticket.why);
     let quarantine = (ticket.kind == ChangeKind::Remove && failure).then(|| {
         let earlier =
@@ -168,7 +177,7 @@ pub fn closing(seen: &Topology, ticket: &ChangeRecord, order: Option<NominateRec
     });
     let absolved = ticket.kind == ChangeKind::Promote;
     let noted = order.as_ref().and_then(|order| Some((order.member, noted(seen, &ticket.host)?)));
-    Closing { order, noted, quarantine, absolved, next: None }
+    ClosingUpdates { order, noted, quarantine, absolved, next: None }
 }
 
 /// Creates the [`MemberRecord`] for a joining host. The record holds a hash of the host's public
@@ -178,7 +187,7 @@ fn noted(seen: &Topology, host: &str) -> Option<MemberRecord> {
 }
 
 /// Creates the history entry for a completed or cancelled membership change.
-pub fn ended(ticket: &ChangeRecord, outcome: &str, now_seconds: u64) -> HistoryRecord {
+pub fn history_entry(ticket: &ChangeRecord, outcome: &str, now_seconds: u64) -> HistoryRecord {
     HistoryRecord { change: ticket.clone(), outcome: outcome.into(), ended: now_seconds }
 }
 
@@ -196,7 +205,7 @@ mod tests {
             ChangeKind::Promote => Action::Promote { id: member },
             ChangeKind::Remove => Action::Remove { id: member, why: RemovalReason::Silent.why() },
         };
-        ticket(&action, &look(), "h1", 0).expect("a ticket")
+        new_ticket(&action, &look(), "h1", 0).expect("a ticket")
     }
 
     fn calm() -> DecisionInput {
@@ -208,10 +217,12 @@ mod tests {
     fn change_is_done_once_the_member_list_shows_it() {
         let mut seen = look();
         seen.records.spares.insert("h2".into(), offer("h2", 5));
-        let add = ticket(&Action::AddLearner { host: "h2".into() }, &seen, "h1", 0).expect("one");
-        assert_eq!(judge(&seen, &add, &calm(), Duration::ZERO), TicketOutcome::Order);
+        let add =
+            new_ticket(&Action::AddLearner { host: "h2".into() }, &seen, "h1", 0).expect("one");
+        assert_eq!(check_ticket(&seen, &add, &calm(), Duration::ZERO), TicketOutcome::Send);
         seen.members.push(Member { peer: add.peer.clone(), ..learner(2, "") });
-        let TicketOutcome::Done(Some(order)) = judge(&seen, &add, &calm(), Duration::ZERO) else {
+        let TicketOutcome::Done(Some(order)) = check_ticket(&seen, &add, &calm(), Duration::ZERO)
+        else {
             panic!("the new member is in the list")
         };
         assert_eq!((order.member, order.seq), (2, seen.records.revision));
@@ -221,10 +232,16 @@ mod tests {
         let promote = change(ChangeKind::Promote, "h2", 2);
         let removed = change(ChangeKind::Remove, "h2", 2);
         seen.members.pop();
-        assert_eq!(judge(&seen, &promote, &calm(), Duration::ZERO), TicketOutcome::CallOff);
-        assert_eq!(judge(&seen, &removed, &calm(), Duration::ZERO), TicketOutcome::Done(None));
+        assert_eq!(check_ticket(&seen, &promote, &calm(), Duration::ZERO), TicketOutcome::Cancel);
+        assert_eq!(
+            check_ticket(&seen, &removed, &calm(), Duration::ZERO),
+            TicketOutcome::Done(None)
+        );
         seen.members.push(voter(2, "h2"));
-        assert_eq!(judge(&seen, &promote, &calm(), Duration::ZERO), TicketOutcome::Done(None));
+        assert_eq!(
+            check_ticket(&seen, &promote, &calm(), Duration::ZERO),
+            TicketOutcome::Done(None)
+        );
     }
 
     #[test]
@@ -237,12 +254,12 @@ mod tests {
             ["h3", "h4"].map(|host| SpareHost { host: host.into(), ..SpareHost::default() });
         let observation = DecisionInput { learners: vec![ready], spares: spares.into(), ..calm() };
         let promote = ChangeRecord { seq: 7, ..change(ChangeKind::Promote, "h2", 2) };
-        let following = next(&promote, &seen, &observation, 0).expect("h3 is added");
+        let following = follow_up_change(&promote, &seen, &observation, 0).expect("h3 is added");
         assert_eq!((following.kind, &*following.host, following.seq), (ChangeKind::Add, "h3", 8));
         let enough = DecisionInput { spares: Vec::new(), ..observation.clone() };
-        assert_eq!(next(&promote, &seen, &enough, 0), None);
+        assert_eq!(follow_up_change(&promote, &seen, &enough, 0), None);
         let remove = change(ChangeKind::Remove, "h2", 2);
-        assert_eq!(next(&remove, &seen, &observation, 0), None);
+        assert_eq!(follow_up_change(&remove, &seen, &observation, 0), None);
     }
 
     #[test]
@@ -250,14 +267,15 @@ mod tests {
         let mut seen = look();
         let add = change(ChangeKind::Add, "h2", 0);
         // The spare is no longer available.
-        assert_eq!(judge(&seen, &add, &calm(), Duration::ZERO), TicketOutcome::CallOff);
+        assert_eq!(check_ticket(&seen, &add, &calm(), Duration::ZERO), TicketOutcome::Cancel);
         seen.records.spares.insert("h2".into(), offer("h2", 5));
-        let add = ticket(&Action::AddLearner { host: "h2".into() }, &seen, "h1", 0).expect("one");
+        let add =
+            new_ticket(&Action::AddLearner { host: "h2".into() }, &seen, "h1", 0).expect("one");
         let late = Duration::from_secs(add.deadline + 1);
-        assert_eq!(judge(&seen, &add, &calm(), late), TicketOutcome::CallOff);
+        assert_eq!(check_ticket(&seen, &add, &calm(), late), TicketOutcome::Cancel);
         let lost = DecisionInput { voters: Vec::new(), ..calm() };
-        assert_eq!(judge(&seen, &add, &lost, Duration::ZERO), TicketOutcome::CallOff);
-        assert_eq!(judge(&seen, &add, &calm(), Duration::ZERO), TicketOutcome::Order);
+        assert_eq!(check_ticket(&seen, &add, &lost, Duration::ZERO), TicketOutcome::Cancel);
+        assert_eq!(check_ticket(&seen, &add, &calm(), Duration::ZERO), TicketOutcome::Send);
     }
 
     #[test]
@@ -265,16 +283,16 @@ mod tests {
         let mut seen = look();
         let removed = change(ChangeKind::Remove, "h2", 2);
         for (fails, seconds) in [(1, 10), (2, 20), (3, 40)] {
-            let record = closing(&seen, &removed, None).quarantine.expect("a pause");
+            let record = closing_updates(&seen, &removed, None).quarantine.expect("a pause");
             assert_eq!((record.fails, record.seconds), (fails, seconds));
             let kept = Versioned { record, revision: 3, lease: None };
             seen.records.quarantined.insert(removed.host.clone(), kept);
         }
         seen.records.quarantined.get_mut(&removed.host).unwrap().record.fails = u32::MAX;
-        assert_eq!(closing(&seen, &removed, None).quarantine.map(|q| q.seconds), Some(600));
+        assert_eq!(closing_updates(&seen, &removed, None).quarantine.map(|q| q.seconds), Some(600));
         let asked = ChangeRecord { why: "it was asked to leave".into(), ..removed };
-        assert_eq!(closing(&seen, &asked, None).quarantine, None);
-        assert!(closing(&seen, &change(ChangeKind::Promote, "h2", 2), None).absolved);
+        assert_eq!(closing_updates(&seen, &asked, None).quarantine, None);
+        assert!(closing_updates(&seen, &change(ChangeKind::Promote, "h2", 2), None).absolved);
         assert!(PerHost::Quarantine.of("h2").ends_with("quarantine/h2"));
     }
 }

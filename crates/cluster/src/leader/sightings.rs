@@ -15,7 +15,7 @@ const LEFTOVER_SECONDS: u64 = 20;
 
 /// What one member has witnessed. All times are seconds since 1970.
 #[derive(Debug, Default)]
-pub struct Sightings {
+pub struct LastSeenTracker {
     /// The end of the last outage, or the start of this member's etcd.
     steady_since: u64,
     /// When the cluster last had a leader.
@@ -30,9 +30,9 @@ pub struct Sightings {
 /// A host and its new record. `None` deletes the record.
 pub type Update = (String, Option<u64>);
 
-impl Sightings {
+impl LastSeenTracker {
     /// Notes that another member leads.
-    pub fn follow(&mut self, leader: u64, now: u64) {
+    pub fn note_other_leader(&mut self, leader: u64, now: u64) {
         self.note_quorum(now);
         self.other_leader = Some((leader, now));
         self.first_revision = None;
@@ -109,7 +109,7 @@ mod tests {
 
     #[test]
     fn time_is_stored_once_and_deleted_when_the_host_returns() {
-        let mut sightings = Sightings::default();
+        let mut sightings = LastSeenTracker::default();
         for now in [START, START + 25] {
             assert_eq!(sightings.observe(&store(Some(CLAIM), None), now), []);
         }
@@ -122,7 +122,7 @@ mod tests {
 
     #[test]
     fn claim_from_before_an_outage_is_no_sighting() {
-        let mut sightings = Sightings::default();
+        let mut sightings = LastSeenTracker::default();
         sightings.observe(&store(Some(CLAIM), None), START);
         assert_eq!(sightings.observe(&store(None, None), START + 10), []);
     }

@@ -47,7 +47,7 @@ impl LeaderClaim {
 
 /// Creates the first records of a new cluster. The write fails if the cluster record already
 /// exists.
-pub fn found(cluster: &ClusterRecord, size: &SizeRecord) -> Txn {
+pub fn create_cluster_records(cluster: &ClusterRecord, size: &SizeRecord) -> Txn {
     Txn {
         when: vec![Compare::Missing(keys::cluster())],
         then: vec![
@@ -93,7 +93,7 @@ pub fn claim(host: &str, record: &HostRecord, seen: Option<i64>, lease: LeaseId)
 }
 
 /// Writes the host's offer to run etcd.
-pub fn volunteer(host: &str, offer: &SpareRecord, claim: NameClaim) -> Txn {
+pub fn offer_as_spare(host: &str, offer: &SpareRecord, claim: NameClaim) -> Txn {
     Txn {
         when: vec![claim.holds(host)],
         then: vec![put(PerHost::Volunteer.of(host), keys::write(offer), Some(claim.lease))],
@@ -170,13 +170,13 @@ pub fn control(record: &ControllerRecord, seen: Option<i64>, lease: LeaseId) -> 
 
 /// Gives up the controller role by deleting the key `controller`. The next controller can then take
 /// over at once.
-pub fn release(fence: LeaderClaim) -> Txn {
+pub fn release_controller_role(fence: LeaderClaim) -> Txn {
     Txn { when: vec![fence.holds()], then: vec![Op::Delete { key: keys::controller() }] }
 }
 
 /// Opens a ticket, which is the record of a membership change in progress. The write succeeds only
 /// if no other ticket is open.
-pub fn open(change: &ChangeRecord, fence: LeaderClaim) -> Txn {
+pub fn open_ticket(change: &ChangeRecord, fence: LeaderClaim) -> Txn {
     Txn {
         when: vec![fence.holds(), Compare::Missing(keys::change())],
         then: vec![put(keys::change(), keys::write(change), None)],
@@ -185,7 +185,7 @@ pub fn open(change: &ChangeRecord, fence: LeaderClaim) -> Txn {
 
 /// The optional updates that [`close`] adds to its transaction when a membership change ends.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Closing {
+pub struct ClosingUpdates {
     /// The record that tells the added host to start etcd as a new member.
     pub order: Option<NominateRecord>,
     /// The ID of the added member, and the record of its public key. `None` if no member was added,
@@ -202,7 +202,12 @@ pub struct Closing {
 
 /// Ends the current membership change, and records it in the history. The transaction succeeds only
 /// if the stored [`ChangeRecord`] is still at revision `seen`.
-pub fn close(ended: &HistoryRecord, seen: i64, closing: &Closing, fence: LeaderClaim) -> Txn {
+pub fn close_ticket(
+    ended: &HistoryRecord,
+    seen: i64,
+    closing: &ClosingUpdates,
+    fence: LeaderClaim,
+) -> Txn {
     let host = &ended.change.host;
     let quarantine = PerHost::Quarantine.of(host);
     let mut then = vec![
@@ -235,7 +240,7 @@ pub fn notes(members: &[(u64, MemberRecord)], fence: LeaderClaim) -> Option<Txn>
 }
 
 /// Records when offline hosts were last seen, for up to [`SWEEP`] hosts.
-pub fn last_seen(updates: &[Update], fence: LeaderClaim) -> Option<Txn> {
+pub fn record_last_seen(updates: &[Update], fence: LeaderClaim) -> Option<Txn> {
     let mut then = Vec::new();
     for (host, at) in updates.iter().take(SWEEP) {
         let key = PerHost::LastSeen.of(host);
@@ -327,9 +332,9 @@ mod tests {
             list: vec![keys::Endpoint { host: "h1".into(), member: 1, urls: Vec::new() }],
         };
         let all = [
-            release(FENCE),
-            open(&change(), FENCE),
-            close(&ended, 7, &Closing::default(), FENCE),
+            release_controller_role(FENCE),
+            open_ticket(&change(), FENCE),
+            close_ticket(&ended, 7, &ClosingUpdates::default(), FENCE),
             endpoints(&list, Some(3), FENCE).expect("a list"),
             sweep(["a".to_owned()], FENCE).expect("a key"),
         ];
@@ -341,24 +346,26 @@ mod tests {
 
     #[test]
     fn only_one_change_can_be_open() {
-        let opened = open(&change(), FENCE);
+        let opened = open_ticket(&change(), FENCE);
         assert!(opened.when.contains(&Compare::Missing(keys::change())));
         let ended = HistoryRecord { change: change(), outcome: "done".into(), ended: 0 };
-        let closed = close(&ended, 7, &Closing::default(), FENCE);
+        let closed = close_ticket(&ended, 7, &ClosingUpdates::default(), FENCE);
         assert!(closed.when.contains(&Compare::Revision(keys::change(), 7)));
     }
 
     #[test]
     fn end_of_a_change_is_written_in_one_transaction() {
         let ended = HistoryRecord { change: change(), outcome: "done".into(), ended: 0 };
-        let absolved = Closing { absolved: true, ..Closing::default() };
-        let failed = Closing { quarantine: Some(quarantine()), ..Closing::default() };
-        for (closing, last) in
-            [(absolved, "-quarantine/h2"), (failed, "+quarantine/h2"), (Closing::default(), "")]
-        {
+        let absolved = ClosingUpdates { absolved: true, ..ClosingUpdates::default() };
+        let failed = ClosingUpdates { quarantine: Some(quarantine()), ..ClosingUpdates::default() };
+        for (closing, last) in [
+            (absolved, "-quarantine/h2"),
+            (failed, "+quarantine/h2"),
+            (ClosingUpdates::default(), ""),
+        ] {
             let mut want = vec!["-change".to_owned(), "+history/00000000000000000005".into()];
             want.extend((!last.is_empty()).then(|| last.to_owned()));
-            assert_eq!(written(&close(&ended, 7, &closing, FENCE)), want);
+            assert_eq!(written(&close_ticket(&ended, 7, &closing, FENCE)), want);
         }
     }
 

@@ -24,7 +24,7 @@ pub use machine::Membership;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Health {
     /// etcd has the expected cluster ID and member ID.
-    pub ours: bool,
+    pub has_expected_ids: bool,
     /// Whether etcd reports that it has a leader.
     pub led: bool,
     /// The member is a learner.
@@ -45,7 +45,7 @@ pub struct Nomination {
 ///
 /// Some events come with a message for the operator. The `runtime` keeps the message; it
 /// is not part of this enum. To show the message, the state machine returns a [`Command`] with
-/// [`Wording::Heard`].
+/// [`Wording::EventMessage`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
     /// The agent has started and has chosen its first action, such as creating or joining a
@@ -63,22 +63,22 @@ pub enum Event {
     /// The current command has failed, and may be tried again.
     Failed,
     /// The state directory cannot be written. The event's message says why.
-    Refused,
+    WriteFailed,
     /// No member answers yet. The event's message says which members were tried and why they
     /// failed. The current command continues.
-    Silent,
+    ClusterUnreachable,
     /// The current command is blocked. For example, a member rejects this host, or a seed belongs
     /// to another cluster. The event's message gives the reason. The command keeps trying.
-    Barred,
+    Blocked,
     /// The lease that reserves this host's name in the store was lost or replaced. When that lease
     /// ends, the store deletes the host's offer to run etcd. So the agent must write the offer
     /// again.
-    Claim,
+    NameClaimChanged,
     /// The controller asks this host to start etcd as a new member. `None` means that the store
     /// holds no such request.
-    Order(Option<Nomination>),
+    Nomination(Option<Nomination>),
     /// The result of a probe of this host's etcd.
-    Look {
+    Probed {
         /// etcd's answer, if there was one.
         health: Option<Health>,
         /// More than half of the voters answered recently.
@@ -89,13 +89,13 @@ pub enum Event {
         /// Why etcd exited. The event's message is etcd's last log line.
         cause: Cause,
         /// Whether the remaining voters still form a quorum while this host's etcd is down.
-        others: bool,
+        others_have_quorum: bool,
     },
     /// This host was removed from the cluster, and its etcd has not noticed. The evidence is that
     /// the other voters have a quorum and no longer list this host.
-    Unlisted,
+    RemovedFromCluster,
     /// Time has passed.
-    Time,
+    TimerFired,
 }
 
 /// Which text the agent shows in this host's status or in the log.
@@ -106,13 +106,13 @@ pub enum Wording {
     /// This text.
     Text(&'static str),
     /// The message of the most recently handled [`Event`].
-    Heard,
+    EventMessage,
     /// The reason why no usable etcd binary was found on this host. No text is shown if the host is
     /// configured as a client, because a client needs no etcd.
     NoEtcd,
-    /// The same message as [`Wording::Heard`], plus a note that asks an operator to solve the
-    /// problem.
-    Mend {
+    /// The same message as [`Wording::EventMessage`], plus a note that asks an operator to solve
+    /// the problem.
+    RepairNeeded {
         /// The reason that etcd has logged.
         class: Option<crate::etcd::log::Class>,
         /// How many times in a row etcd exited for this reason.
@@ -138,16 +138,16 @@ pub enum Follows {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Command {
     /// Show this role in this host's status from now on.
-    Say(Role, Wording),
+    SetRole(Role, Wording),
     /// Write to the log.
-    Tell(Wording, Follows),
+    LogFailure(Wording, Follows),
     /// Send KILL to etcd. Its exit arrives as an event.
-    Kill,
+    KillEtcd,
     /// Add the URL of this host's etcd to the URLs that the store client may connect to.
-    UseOwn,
+    UseLocalEtcd,
     /// Contact all known hosts until a member answers. Then check that the member belongs to this
     /// host's cluster.
-    Seek,
+    FindCluster,
     /// Announce in the store that this host is willing to run etcd. Retry until the write succeeds.
     Offer {
         /// The time of the host's first offer to run etcd. The controller prefers the host that has
@@ -158,41 +158,41 @@ pub enum Command {
     },
     /// Prepare to create a cluster. The agent archives old data, generates the cluster's UUID and
     /// its `--initial-cluster-token`, and sets the phase to `bootstrapping`.
-    Found,
+    CreateCluster,
     /// Prepare to join the cluster. The agent first archives old data. It then saves the member ID
     /// and the member list, which both come from the controller. Finally, it sets the phase to
     /// `joining`.
-    Follow,
+    SaveNomination,
     /// If this host's URLs in the member list are outdated, ask another voter to correct them.
-    Readdress,
+    UpdateUrlsViaPeers,
     /// Start etcd.
-    Spawn(Mode),
+    SpawnEtcd(Mode),
     /// Store the cluster ID and member ID of this host's etcd, and set the phase to `member`. If
     /// this host creates the cluster, write the cluster's records first.
-    Accept {
+    SaveMemberIds {
         /// How etcd was started.
         mode: Mode,
         /// The member has a vote.
         votes: bool,
     },
     /// Ask the local etcd to correct this host's URLs in the member list.
-    Correct,
+    UpdateUrlsViaLocalEtcd,
     /// Archive etcd's data, but keep `identity.json` as it is. The string is the reason, which
     /// becomes part of the archive's name.
-    Clear(&'static str),
+    ArchiveDataOnly(&'static str),
     /// Archive etcd's data, and delete the membership from `identity.json`. The string gives the
     /// reason and goes into the archive's name.
-    Archive(&'static str),
+    ArchiveAndForgetMember(&'static str),
     /// Ask the controller to remove this host from etcd's member list. The request is written to
     /// the store, with retries until the write succeeds. The string is the reason for the removal.
-    GiveUp(&'static str),
+    RequestRemoval(&'static str),
 }
 
 impl Command {
     /// Whether the command has a result, which arrives later as an event.
     pub fn has_outcome(self) -> bool {
-        use Command::{Kill, Say, Tell, UseOwn};
-        !matches!(self, Say(..) | Tell(..) | Kill | UseOwn)
+        use Command::{KillEtcd, LogFailure, SetRole, UseLocalEtcd};
+        !matches!(self, SetRole(..) | LogFailure(..) | KillEtcd | UseLocalEtcd)
     }
 }
 

@@ -31,7 +31,7 @@ pub fn point(step: &str) {
 /// - `opened`: the controller has recorded the change in the store.
 /// - `made`: etcd has made the change.
 /// - `closed`: the controller has recorded the outcome.
-pub(super) fn change(kind: ChangeKind, done: &str) {
+pub(super) fn change_point(kind: ChangeKind, done: &str) {
     if cfg!(debug_assertions) {
         let kind = match kind {
             ChangeKind::Add => "add",

@@ -51,7 +51,7 @@ pub(super) async fn run(
     let mut deciding = Some(deciding);
     let mut work: Option<BoxFuture<'_, Event>> = None;
     let mut end: Option<BoxFuture<'_, Exit>> =
-        child.map(|child| Box::pin(async move { child.ended().await }) as _);
+        child.map(|child| Box::pin(async move { child.wait_for_exit().await }) as _);
     let (mut ladder, mut commands) = Leave::begin(mode, standing, Duration::ZERO);
     loop {
         for command in commands {

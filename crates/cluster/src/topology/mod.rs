@@ -27,7 +27,7 @@ pub const UNKNOWN_LEADER: u64 = u64::MAX;
 #[derive(Clone, Debug, Default)]
 pub struct Topology {
     /// The status of the etcd member that runs on this host.
-    pub own: MemberStatus,
+    pub local_member: MemberStatus,
     /// The records that the cluster keeps in the store, such as its desired size. All were read at
     /// the same store revision.
     pub records: Records,
@@ -129,9 +129,11 @@ impl Topology {
     pub fn is_healthy(&self, member: &Member) -> bool {
         let Some(status) = &member.status else { return false };
 
-        let has_expected_ids = status.cluster == self.own.cluster && status.member == member.id;
-        let has_same_leader = status.leader == self.own.leader && status.term == self.own.term;
-        let is_caught_up = status.applied.saturating_add(MAX_LOG_LAG) >= self.own.applied;
+        let has_expected_ids =
+            status.cluster == self.local_member.cluster && status.member == member.id;
+        let has_same_leader =
+            status.leader == self.local_member.leader && status.term == self.local_member.term;
+        let is_caught_up = status.applied.saturating_add(MAX_LOG_LAG) >= self.local_member.applied;
         has_expected_ids && has_same_leader && is_caught_up
     }
 
@@ -147,7 +149,7 @@ impl Topology {
     }
 
     /// Returns a new record of the voters' client URLs, if the stored record is outdated.
-    pub fn new_endpoints(&self) -> Option<EndpointsRecord> {
+    pub fn updated_endpoints_record(&self) -> Option<EndpointsRecord> {
         let mut list = Vec::new();
         for member in &self.members {
             if !member.learner && !member.client.is_empty() {
@@ -176,7 +178,7 @@ impl Topology {
     pub fn missing_member_records(&self) -> Vec<(u64, MemberRecord)> {
         let mut missing = Vec::new();
         for member in &self.members {
-            if !self.is_healthy(member) || self.records.noted.contains(&member.id) {
+            if !self.is_healthy(member) || self.records.members_with_key.contains(&member.id) {
                 continue;
             }
 
@@ -195,12 +197,12 @@ impl Topology {
     /// Whether the store has the public key of every member. An agent provides its key only if it
     /// uses member certificates, so etcd can then require those without locking a member out.
     pub fn has_all_member_records(&self) -> bool {
-        self.members.iter().all(|member| self.records.noted.contains(&member.id))
+        self.members.iter().all(|member| self.records.members_with_key.contains(&member.id))
     }
 
     /// Returns the store keys that can be deleted: records of former members, and leave requests
     /// for which `has_expired` returns true.
-    pub fn stale(
+    pub fn stale_keys(
         &self,
         mut has_expired: impl FnMut(&Versioned<LeaveRecord>) -> bool,
     ) -> Vec<String> {
@@ -224,7 +226,7 @@ impl Topology {
                 stale_keys.push(PerHost::Away.of(host));
             }
         }
-        for &id in &self.records.noted {
+        for &id in &self.records.members_with_key {
             if is_former_member(id) {
                 stale_keys.push(keys::member(id));
             }
@@ -250,22 +252,22 @@ mod tests {
     fn endpoints_are_those_of_all_voters_and_never_empty() {
         let mut seen = look();
         seen.members.extend([learner(2, "h2"), Member { client: Vec::new(), ..voter(3, "h3") }]);
-        let first = seen.new_endpoints().expect("a first list");
+        let first = seen.updated_endpoints_record().expect("a first list");
         let hosts = |list: &EndpointsRecord| -> Vec<String> {
             list.list.iter().map(|e| e.host.clone()).collect()
         };
         assert_eq!((first.seq, hosts(&first)), (1, vec!["h1".to_owned()]));
         seen.records.endpoints = Some(Versioned { record: first, revision: 4, lease: None });
-        assert_eq!(seen.new_endpoints(), None, "the same again");
+        assert_eq!(seen.updated_endpoints_record(), None, "the same again");
         seen.members[1].learner = false;
-        let second = seen.new_endpoints().expect("h2 votes");
+        let second = seen.updated_endpoints_record().expect("h2 votes");
         assert_eq!((second.seq, hosts(&second).len()), (2, 2));
         seen.records.cluster.as_mut().unwrap().epoch = 1;
-        assert_eq!(seen.new_endpoints().map(|list| list.epoch), Some(1));
+        assert_eq!(seen.updated_endpoints_record().map(|list| list.epoch), Some(1));
         seen.records.endpoints.as_mut().unwrap().record.seq = u64::MAX;
-        assert_eq!(seen.new_endpoints().map(|list| list.seq), Some(u64::MAX));
+        assert_eq!(seen.updated_endpoints_record().map(|list| list.seq), Some(u64::MAX));
         seen.members.clear();
-        assert_eq!(seen.new_endpoints(), None);
+        assert_eq!(seen.updated_endpoints_record(), None);
     }
 
     #[test]

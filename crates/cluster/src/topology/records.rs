@@ -63,7 +63,7 @@ pub struct Records {
     /// When the offline hosts were last seen. Use [`Records::offline`].
     pub last_seen: ByHost<keys::LastSeenRecord>,
     /// The IDs of the members whose public key is recorded in the store (as a hash).
-    pub noted: BTreeSet<u64>,
+    pub members_with_key: BTreeSet<u64>,
 }
 
 impl Records {
@@ -138,7 +138,7 @@ impl Records {
             quarantined: by_host(PerHost::Quarantine, found(PerHost::Quarantine.all())),
             site: by_host(PerHost::Site, found(PerHost::Site.all())),
             last_seen: by_host(PerHost::LastSeen, found(PerHost::LastSeen.all())),
-            noted: found(keys::members()).iter().filter_map(member).collect(),
+            members_with_key: found(keys::members()).iter().filter_map(member).collect(),
         }
     }
 }

@@ -99,7 +99,7 @@ impl Clocks {
             floor: size.map_or(1, |s| s.floor),
             allow_even: size.is_some_and(|s| s.allow_even),
             strict: self.settings.strict,
-            leader: seen.own.leader,
+            leader: seen.local_member.leader,
             ticket: seen
                 .records
                 .change

@@ -118,7 +118,7 @@ pub(crate) fn look() -> Topology {
     };
     let hosts = ByHost::from([agent("h1")]);
     Topology {
-        own: answer(1),
+        local_member: answer(1),
         records: Records { revision: 9, cluster: Some(cluster), hosts, ..Records::default() },
         members: vec![up(voter(1, "h1"))],
     }
@@ -218,9 +218,9 @@ fn voter_is_up_with_matching_ids_leader_term_and_log() {
         let mut seen = look_at_silence(true);
         seen.members[2].status = Some(probe.clone());
         assert_eq!(clocks().observe(&seen, seconds(0)).voters[2].up, up, "{probe:?}");
-        seen.own.applied = 5_000;
+        seen.local_member.applied = 5_000;
         assert_eq!(clocks().observe(&seen, seconds(0)).voters[2].up, up, "{probe:?}");
-        seen.own.applied = 5_001;
+        seen.local_member.applied = 5_001;
         assert!(!clocks().observe(&seen, seconds(0)).voters[2].up, "too far behind");
     }
 }
@@ -249,7 +249,7 @@ fn learner_is_removed_if_it_is_silent_or_makes_no_progress() {
     assert_eq!(lost(&look_at_learner(None)), Some((30, RemovalReason::Silent)));
     let behind = |applied| {
         let mut seen = look_at_learner(Some(MemberStatus { learner: true, applied, ..answer(2) }));
-        seen.own.applied = 1_000_000;
+        seen.local_member.applied = 1_000_000;
         seen
     };
     assert_eq!(lost(&behind(10)), Some((60, RemovalReason::Stuck)));

@@ -18,7 +18,7 @@ use crate::quorum::Votes;
 use crate::records::keys::ChangeKind;
 
 pub use hosts::{Learner, RemovalReason, SpareHost, UnusableReason, Voter};
-pub use reasons::summed_up;
+pub use reasons::summarize_reasons;
 
 /// Selects the next membership change.
 pub fn decide(input: &DecisionInput) -> Decision {

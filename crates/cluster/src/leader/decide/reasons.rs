@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use super::rules::victims;
+use super::rules::voters_in_removal_order;
 use super::{Action, DecisionInput, Learner, SpareHost, UnusableReason, Voter};
 use quorate_base::ident::{counted, listed};
 
@@ -38,7 +38,7 @@ const NAMED: usize = 3;
 /// Summarises why hosts keep their present roles, with one line for each reason. This keeps the
 /// output short in a large cluster, where most hosts share one reason. The lines are in the order
 /// in which the reasons first occur.
-pub fn summed_up(held: &[(String, String)]) -> Vec<String> {
+pub fn summarize_reasons(held: &[(String, String)]) -> Vec<String> {
     let mut groups: Vec<(&str, Vec<&str>)> = Vec::new();
     let mut places: HashMap<&str, usize> = HashMap::new();
     for (host, reason) in held {
@@ -74,7 +74,10 @@ fn nothing_goes(seen: &DecisionInput) -> Option<String> {
         return Some("waiting for the cluster to elect a leader".into());
     }
     let (kind, host) = seen.ticket.as_ref()?;
-    Some(format!("waiting for another membership change to finish ({} {host})", kind.doing()))
+    Some(format!(
+        "waiting for another membership change to finish ({} {host})",
+        kind.doing()
+    ))
 }
 
 fn of_spare(seen: &DecisionInput, spare: &SpareHost) -> String {
@@ -200,7 +203,7 @@ fn of_dead(seen: &DecisionInput, voter: &Voter) -> String {
 
 fn too_many(seen: &DecisionInput, voter: &Voter, action: Option<&Action>) -> Option<String> {
     let wanted = seen.desired.max(1);
-    let first = victims(seen).first().is_some_and(|victim| victim.id == voter.id);
+    let first = voters_in_removal_order(seen).first().is_some_and(|victim| victim.id == voter.id);
     if !seen.has_surplus_voters() || action.is_some() || !first {
         return None;
     }

@@ -39,18 +39,18 @@ impl Membership {
     ) -> Vec<Command> {
         let leads = health.filter(|h| h.led);
         match (self.stage, leads) {
-            (Stage::Starting { .. }, Some(health)) if !health.ours => {
-                self.abort_start(Wording::Heard)
+            (Stage::Starting { .. }, Some(health)) if !health.has_expected_ids => {
+                self.abort_start(Wording::EventMessage)
             }
             (Stage::Starting { .. }, Some(health)) => {
                 let votes = !health.learner;
-                let accept = Command::Accept { mode: self.etcd_mode(), votes };
-                self.enter(Stage::Accepting { votes }, accept)
+                let accept = Command::SaveMemberIds { mode: self.etcd_mode(), votes };
+                self.enter(Stage::SavingIds { votes }, accept)
             }
-            (Stage::Starting { since, judged }, None)
-                if now.saturating_sub(judged) > LEADERLESS =>
+            (Stage::Starting { since, quorum_checked_at }, None)
+                if now.saturating_sub(quorum_checked_at) > LEADERLESS =>
             {
-                self.stage = Stage::Starting { since, judged: now };
+                self.stage = Stage::Starting { since, quorum_checked_at: now };
                 // etcd does not answer clients if it starts without a quorum. But a missing answer
                 // can have other causes too. So report a lost quorum only if too few other voters
                 // are reachable.
@@ -58,23 +58,28 @@ impl Membership {
                 if health.is_none() && !alone {
                     return Vec::new();
                 }
-                vec![Command::Say(Role::Waiting, Wording::Text(TOO_FEW))]
+                vec![Command::SetRole(Role::Waiting, Wording::Text(TOO_FEW))]
             }
-            (Stage::Serving { listed, .. }, Some(health)) => {
-                self.stage = Stage::Serving { led: now, votes: !health.learner, listed };
+            (Stage::Serving { has_current_urls, .. }, Some(health)) => {
+                self.stage = Stage::Serving {
+                    leader_seen_at: now,
+                    votes: !health.learner,
+                    has_current_urls,
+                };
                 if health.learner {
-                    return vec![Command::Say(Role::Learner, Wording::Nothing)];
+                    return vec![Command::SetRole(Role::Learner, Wording::Nothing)];
                 }
-                let mut all = vec![Command::Say(Role::Voter, Wording::Nothing), Command::UseOwn];
-                if !listed && self.pending.is_none() {
-                    all.push(Command::Correct);
+                let mut all =
+                    vec![Command::SetRole(Role::Voter, Wording::Nothing), Command::UseLocalEtcd];
+                if !has_current_urls && self.pending.is_none() {
+                    all.push(Command::UpdateUrlsViaLocalEtcd);
                 }
                 all
             }
-            (Stage::Serving { led, listed, .. }, None) => {
-                self.stage = Stage::Serving { led, votes: false, listed };
-                let long = now.saturating_sub(led) > LEADERLESS;
-                let say = Command::Say(Role::Waiting, Wording::Text(NO_LEADER));
+            (Stage::Serving { leader_seen_at, has_current_urls, .. }, None) => {
+                self.stage = Stage::Serving { leader_seen_at, votes: false, has_current_urls };
+                let long = now.saturating_sub(leader_seen_at) > LEADERLESS;
+                let say = Command::SetRole(Role::Waiting, Wording::Text(NO_LEADER));
                 long.then_some(say).into_iter().collect()
             }
             _ => Vec::new(),
@@ -90,13 +95,13 @@ impl Membership {
             // This host was creating a new cluster. Starting over is safe. No host can have joined,
             // since the cluster's records are not written yet.
             Phase::Bootstrapping => {
-                (Command::Tell(why, Follows::CreateAgain), AfterKill::CreateAgain)
+                (Command::LogFailure(why, Follows::CreateAgain), AfterKill::CreateAgain)
             }
-            Phase::Joining => (Command::Tell(why, Follows::AskAgain), AfterKill::GiveUp),
+            Phase::Joining => (Command::LogFailure(why, Follows::AskAgain), AfterKill::GiveUp),
             // An existing member keeps its data and only restarts etcd. An unexpected cluster ID or
             // member ID does not prove that the data is wrong. The answer may have come from
             // another etcd that listens on this host's port.
-            _ => (Command::Say(Role::Blocked, why), AfterKill::Restart),
+            _ => (Command::SetRole(Role::Blocked, why), AfterKill::Restart),
         };
         let mut all = vec![said];
         all.extend(self.kill_etcd(then));
@@ -105,7 +110,7 @@ impl Membership {
 
     pub(super) fn kill_etcd(&mut self, then: AfterKill) -> Vec<Command> {
         self.stage = Stage::Killing(then);
-        vec![Command::Kill]
+        vec![Command::KillEtcd]
     }
 
     pub(super) fn on_etcd_exit(
@@ -119,7 +124,7 @@ impl Membership {
             // could not start because the member's data is missing.
             Stage::Spawning
             | Stage::Starting { .. }
-            | Stage::Accepting { .. }
+            | Stage::SavingIds { .. }
             | Stage::Serving { .. } => None,
             Stage::Killing(then) => Some(then),
             _ => return Vec::new(),
@@ -136,27 +141,29 @@ impl Membership {
                 self.stage = Stage::Pausing { until: now + WRITE_RETRY_PAUSE };
                 Vec::new()
             }
-            Some(AfterKill::CreateAgain) => self.enter(Stage::Clearing, Command::Clear(UNFOUNDED)),
-            Some(AfterKill::GiveUp) => self.give_up_member(FAILED),
+            Some(AfterKill::CreateAgain) => {
+                self.enter(Stage::ArchivingFailedCluster, Command::ArchiveDataOnly(UNFOUNDED))
+            }
+            Some(AfterKill::GiveUp) => self.request_removal(FAILED),
             Some(AfterKill::Removed) => self.archive_data(REMOVED),
         }
     }
 
-    /// Handles `Event::Unlisted`: the other members have removed this member, but the local etcd
-    /// has not noticed.
-    pub(super) fn on_unlisted(&mut self) -> Vec<Command> {
+    /// Handles `Event::RemovedFromCluster`: the other members have removed this member, but the
+    /// local etcd has not noticed.
+    pub(super) fn on_removed_from_cluster(&mut self) -> Vec<Command> {
         if !matches!(self.phase, Phase::Member | Phase::Leaving) {
             return Vec::new();
         }
-        let mut all = vec![Command::Say(Role::Removed, Wording::Text(TAKEN_OUT))];
+        let mut all = vec![Command::SetRole(Role::Removed, Wording::Text(TAKEN_OUT))];
         match self.stage {
             Stage::Starting { .. } => all.extend(self.kill_etcd(AfterKill::Removed)),
             Stage::Killing(_) => self.stage = Stage::Killing(AfterKill::Removed),
-            Stage::Readdressing { .. } | Stage::Pausing { .. } => {
+            Stage::UpdatingUrls { .. } | Stage::Pausing { .. } => {
                 all.extend(self.archive_data(REMOVED))
             }
             // In other stages, ignore the removal for now. The next check of the member list will
-            // send `Event::Unlisted` again.
+            // send `Event::RemovedFromCluster` again.
             _ => return Vec::new(),
         }
         all
@@ -164,31 +171,39 @@ impl Membership {
 
     /// Selects the next step after etcd has exited by itself.
     fn after(&mut self, cause: Cause, others: bool, healthy: bool, now: Duration) -> Vec<Command> {
-        let times = self.streak.count(cause, healthy);
+        let times = self.exit_streak.count(cause, healthy);
         let end = after_exit::EtcdExit { cause, phase: self.phase, others, times };
         let (said, next) = match after_exit::next(end) {
-            AfterExit::Again => {
-                (Command::Say(Role::Starting, Wording::Heard), self.schedule_restart(now))
-            }
-            AfterExit::Rejoin(REMOVED) => {
-                (Command::Say(Role::Removed, Wording::Text(TAKEN_OUT)), self.archive_data(REMOVED))
-            }
+            AfterExit::Again => (
+                Command::SetRole(Role::Starting, Wording::EventMessage),
+                self.schedule_restart(now),
+            ),
+            AfterExit::Rejoin(REMOVED) => (
+                Command::SetRole(Role::Removed, Wording::Text(TAKEN_OUT)),
+                self.archive_data(REMOVED),
+            ),
             // Ask the controller to remove this member now. Only one host can join at a time.
             // Without the removal, the next host would have to wait until this attempt times out.
-            AfterExit::Rejoin(FAILED) => {
-                (Command::Tell(Wording::Heard, Follows::AskAgain), self.give_up_member(FAILED))
-            }
-            AfterExit::Rejoin(reason) => {
-                (Command::Tell(Wording::Heard, Follows::BecomeSpare), self.archive_data(reason))
-            }
-            AfterExit::GiveUp => {
-                (Command::Tell(Wording::Heard, Follows::GiveUp), self.give_up_member(DISK_LOST))
-            }
+            AfterExit::Rejoin(FAILED) => (
+                Command::LogFailure(Wording::EventMessage, Follows::AskAgain),
+                self.request_removal(FAILED),
+            ),
+            AfterExit::Rejoin(reason) => (
+                Command::LogFailure(Wording::EventMessage, Follows::BecomeSpare),
+                self.archive_data(reason),
+            ),
+            AfterExit::GiveUp => (
+                Command::LogFailure(Wording::EventMessage, Follows::GiveUp),
+                self.request_removal(DISK_LOST),
+            ),
             AfterExit::Rest => {
                 let class = if let Cause::Logged(class) = cause { Some(class) } else { None };
                 let doubled = 1 << times.saturating_sub(TRIES).min(MAX_REPAIR_PAUSE_DOUBLINGS);
                 self.stage = Stage::Pausing { until: now + FIRST_REPAIR_PAUSE * doubled };
-                (Command::Say(Role::Blocked, Wording::Mend { class, times }), Vec::new())
+                (
+                    Command::SetRole(Role::Blocked, Wording::RepairNeeded { class, times }),
+                    Vec::new(),
+                )
             }
         };
         [vec![said], next].concat()

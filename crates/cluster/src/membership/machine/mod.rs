@@ -4,12 +4,13 @@
 //! it returns. A host that joins a cluster passes through these stages:
 //!
 //! ```text
-//! Seeking → Offering → Offered → Following → Spawning → Starting → Accepting → Serving
+//! Seeking → Offering → Offered → SavingNomination → Spawning → Starting → SavingIds → Serving
 //! ```
 //!
 //! With its *offer* to run etcd, the host becomes a *spare*. It stays one until the controller
 //! sends a *nomination*, the request to start etcd. The first host of a cluster begins with
-//! `Founding` instead, and a member that restarts with `Readdressing`. Both continue at `Spawning`.
+//! `CreatingCluster` instead, and a member that restarts with `UpdatingUrls`. Both continue at
+//! `Spawning`.
 //!
 //! The *stage* lives only in memory, while the coarser *phase* is saved in the state directory.
 //! [`etcd_end`] has the transitions that follow a probe or an exit of etcd.
@@ -83,7 +84,7 @@ pub struct Membership {
     /// How many times in a row the host had to discard its etcd member and start over.
     failed_joins: u32,
     /// How many times in a row etcd exited for the same reason.
-    streak: Streak,
+    exit_streak: Streak,
     /// The pause before the next restart of etcd.
     restart_pause: Duration,
     /// When etcd was last started.
@@ -103,7 +104,7 @@ impl Membership {
             retry_at: None,
             last_nomination: None,
             failed_joins: 0,
-            streak: Streak::default(),
+            exit_streak: Streak::default(),
             restart_pause: FIRST_RESTART_PAUSE,
             spawned_at: Duration::ZERO,
         }
@@ -116,19 +117,23 @@ impl Membership {
             Event::Begin { start, phase, member } => self.on_begin(start, phase, member, now),
             Event::Done => self.on_command_done(now),
             Event::Failed => Vec::new(),
-            Event::Refused => self.on_write_failed(now),
-            Event::Silent => self.on_cluster_unreachable(now),
-            Event::Barred => vec![Command::Say(Role::Blocked, Wording::Heard)],
-            Event::Claim => match self.stage {
+            Event::WriteFailed => self.on_write_failed(now),
+            Event::ClusterUnreachable => self.on_cluster_unreachable(now),
+            Event::Blocked => vec![Command::SetRole(Role::Blocked, Wording::EventMessage)],
+            Event::NameClaimChanged => match self.stage {
                 Stage::Offered { since } => self.offer_as_spare(since),
                 _ => Vec::new(),
             },
-            Event::Order(nomination) => self.on_nomination(nomination),
-            Event::Look { health, quorum } => self.on_probe(health, quorum, now),
-            Event::EtcdExited { cause, others } => self.on_etcd_exit(cause, others, now),
-            Event::Unlisted => self.on_unlisted(),
-            Event::Time if self.until().is_some_and(|until| now >= until) => self.on_deadline(now),
-            Event::Time => Vec::new(),
+            Event::Nomination(nomination) => self.on_nomination(nomination),
+            Event::Probed { health, quorum } => self.on_probe(health, quorum, now),
+            Event::EtcdExited { cause, others_have_quorum } => {
+                self.on_etcd_exit(cause, others_have_quorum, now)
+            }
+            Event::RemovedFromCluster => self.on_removed_from_cluster(),
+            Event::TimerFired if self.deadline().is_some_and(|deadline| now >= deadline) => {
+                self.on_deadline(now)
+            }
+            Event::TimerFired => Vec::new(),
         };
 
         // A command stays pending until it has finished, or its stage is over.
@@ -144,8 +149,9 @@ impl Membership {
         commands
     }
 
-    /// The time at which the runtime must report [`Event::Time`], unless another event comes first.
-    pub fn until(&self) -> Option<Duration> {
+    /// The time at which the runtime must report [`Event::TimerFired`], unless another event comes
+    /// first.
+    pub fn deadline(&self) -> Option<Duration> {
         if self.retry_at.is_some() {
             return self.retry_at;
         }
@@ -156,13 +162,13 @@ impl Membership {
                 // An existing member waits for a leader without a time limit.
                 _ => None,
             },
-            Stage::Pausing { until } | Stage::Readdressing { until } => Some(until),
+            Stage::Pausing { until } | Stage::UpdatingUrls { until } => Some(until),
             _ => None,
         }
     }
 
     /// How often the runtime has to probe this host's etcd; `None` if no probes are needed.
-    pub fn looks(&self) -> Option<ProbeTiming> {
+    pub fn probe_timing(&self) -> Option<ProbeTiming> {
         match self.stage {
             Stage::Starting { .. } => Some(ProbeTiming::Starting),
             Stage::Serving { votes: true, .. } => Some(ProbeTiming::Voting),
@@ -172,7 +178,7 @@ impl Membership {
     }
 
     /// Whether the runtime must report this host's current nomination, and every later change of
-    /// it, as [`Event::Order`].
+    /// it, as [`Event::Nomination`].
     pub fn awaits_nomination(&self) -> bool {
         match self.stage {
             Stage::Offered { .. } => true,
@@ -182,9 +188,10 @@ impl Membership {
         }
     }
 
-    /// Whether the runtime must report [`Event::Claim`] when the lease on this host's name is lost
-    /// or replaced. The offer disappears with that lease, so it must then be written again.
-    pub fn awaits_claim(&self) -> bool {
+    /// Whether the runtime must report [`Event::NameClaimChanged`] when the lease on this host's
+    /// name is lost or replaced. The offer disappears with that lease, so it must then be written
+    /// again.
+    pub fn watches_name_claim(&self) -> bool {
         matches!(self.stage, Stage::Offered { .. })
     }
 
@@ -203,11 +210,12 @@ impl Membership {
         self.phase = phase;
         self.member = member;
         match first_step {
-            Start::CreateCluster => self.enter(Stage::Founding, Command::Found),
-            Start::CreateClusterAgain | Start::Spawn => self.start_etcd(now),
-            Start::Archive => self.archive_data(REMOVED),
-            Start::DiskLost | Start::FinishLeaving => self.give_up_member(DISK_LOST),
-            // Only `Start::Seek` remains, because a rejected start makes the agent exit earlier.
+            Start::CreateCluster => self.enter(Stage::CreatingCluster, Command::CreateCluster),
+            Start::CreateClusterAgain | Start::StartEtcd => self.start_etcd(now),
+            Start::ArchiveData => self.archive_data(REMOVED),
+            Start::ReplaceLostMember | Start::FinishLeaving => self.request_removal(DISK_LOST),
+            // Only `Start::FindCluster` remains, because a rejected start makes the agent exit
+            // earlier.
             _ => self.seek_cluster(),
         }
     }
@@ -221,36 +229,37 @@ impl Membership {
                 let since = if self.failed_joins == 0 { Duration::ZERO } else { now };
                 self.offer_as_spare(since)
             }
-            Stage::Seeking => self.rest_as(Role::Client, Wording::NoEtcd),
+            Stage::Seeking => self.wait_for_operator_as(Role::Client, Wording::NoEtcd),
             Stage::Offering { since } => {
                 self.stage = Stage::Offered { since };
-                vec![Command::Say(Role::Volunteer, Wording::Nothing)]
+                vec![Command::SetRole(Role::Volunteer, Wording::Nothing)]
             }
-            Stage::Founding => {
+            Stage::CreatingCluster => {
                 self.phase = Phase::Bootstrapping;
                 self.start_etcd(now)
             }
-            Stage::Following => {
+            Stage::SavingNomination => {
                 self.phase = Phase::Joining;
                 self.start_etcd(now)
             }
-            Stage::Readdressing { .. } => self.spawn_etcd(now),
+            Stage::UpdatingUrls { .. } => self.spawn_etcd(now),
             Stage::Spawning => {
-                self.stage = Stage::Starting { since: now, judged: now };
+                self.stage = Stage::Starting { since: now, quorum_checked_at: now };
                 Vec::new()
             }
-            Stage::Accepting { votes } => {
+            Stage::SavingIds { votes } => {
                 self.phase = Phase::Member;
-                self.stage = Stage::Serving { led: now, votes, listed: false };
+                self.stage = Stage::Serving { leader_seen_at: now, votes, has_current_urls: false };
                 Vec::new()
             }
-            // `Command::Correct` has succeeded. No other command of this stage has a result.
-            Stage::Serving { led, votes, .. } => {
-                self.stage = Stage::Serving { led, votes, listed: true };
+            // `Command::UpdateUrlsViaLocalEtcd` has succeeded. No other command of this stage has a
+            // result.
+            Stage::Serving { leader_seen_at, votes, .. } => {
+                self.stage = Stage::Serving { leader_seen_at, votes, has_current_urls: true };
                 Vec::new()
             }
-            Stage::Clearing => self.schedule_restart(now),
-            Stage::GivingUp(reason) => self.archive_data(reason),
+            Stage::ArchivingFailedCluster => self.schedule_restart(now),
+            Stage::RequestingRemoval(reason) => self.archive_data(reason),
             Stage::Archiving(reason) => self.on_data_archived(reason),
             _ => Vec::new(),
         }
@@ -264,18 +273,18 @@ impl Membership {
         self.member = None;
 
         if was_removed && self.no_rejoin {
-            return self.rest_as(Role::Removed, Wording::Text(STAYS_OUT));
+            return self.wait_for_operator_as(Role::Removed, Wording::Text(STAYS_OUT));
         }
         self.seek_cluster()
     }
 
     /// Arranges another attempt after a write to the state directory has failed.
     fn on_write_failed(&mut self, now: Duration) -> Vec<Command> {
-        let mut commands = vec![Command::Say(Role::Blocked, Wording::Heard)];
+        let mut commands = vec![Command::SetRole(Role::Blocked, Wording::EventMessage)];
         match self.stage {
             Stage::Spawning => self.stage = Stage::Pausing { until: now + WRITE_RETRY_PAUSE },
             // The cluster ID and member ID could not be saved, so etcd must not keep running.
-            Stage::Accepting { .. } => commands.extend(self.kill_etcd(AfterKill::RestartLater)),
+            Stage::SavingIds { .. } => commands.extend(self.kill_etcd(AfterKill::RestartLater)),
             _ => self.retry_at = Some(now + WRITE_RETRY_PAUSE),
         }
         commands
@@ -283,7 +292,7 @@ impl Membership {
 
     fn on_cluster_unreachable(&mut self, now: Duration) -> Vec<Command> {
         let role = match self.stage {
-            Stage::GivingUp(_) => Role::Blocked,
+            Stage::RequestingRemoval(_) => Role::Blocked,
             _ if self.can_run_etcd => Role::Volunteer,
             _ => Role::Client,
         };
@@ -291,11 +300,11 @@ impl Membership {
         // A host that cancels its join has stopped etcd, which may be why the store does not
         // answer: if the host has already become a voter, the cluster may need its vote for a
         // quorum. So start etcd again, and do not count the join as failed.
-        if matches!(self.stage, Stage::GivingUp(_)) && self.phase == Phase::Joining {
+        if matches!(self.stage, Stage::RequestingRemoval(_)) && self.phase == Phase::Joining {
             self.failed_joins = self.failed_joins.saturating_sub(1);
             self.schedule_restart(now);
         }
-        vec![Command::Say(role, Wording::Heard)]
+        vec![Command::SetRole(role, Wording::EventMessage)]
     }
 
     /// Follows a new nomination, or aborts a join whose nomination was withdrawn.
@@ -308,9 +317,9 @@ impl Membership {
                 self.member = Some(nomination.member);
 
                 // The new member has no data, so etcd's earlier failures no longer count.
-                self.streak = Streak::default();
+                self.exit_streak = Streak::default();
                 self.restart_pause = FIRST_RESTART_PAUSE;
-                self.enter(Stage::Following, Command::Follow)
+                self.enter(Stage::SavingNomination, Command::SaveNomination)
             }
             (Stage::Starting { .. }, _) if self.phase == Phase::Joining => {
                 let nominated_member = nomination.map(|nomination| nomination.member);
@@ -323,7 +332,7 @@ impl Membership {
         }
     }
 
-    /// Handles [`Event::Time`] once the deadline from [`Membership::until`] has passed.
+    /// Handles [`Event::TimerFired`] once the deadline from [`Membership::deadline`] has passed.
     fn on_deadline(&mut self, now: Duration) -> Vec<Command> {
         if self.retry_at.is_some() {
             self.retry_at = None;
@@ -333,13 +342,13 @@ impl Membership {
             Stage::Starting { .. } => self.abort_start(Wording::Text(NO_LEADER_IN_TIME)),
             Stage::Pausing { .. } => self.start_etcd(now),
             // Even if the member list still has the old URLs, etcd can reach the other members.
-            Stage::Readdressing { .. } => self.spawn_etcd(now),
+            Stage::UpdatingUrls { .. } => self.spawn_etcd(now),
             _ => Vec::new(),
         }
     }
 
     fn seek_cluster(&mut self) -> Vec<Command> {
-        self.enter(Stage::Seeking, Command::Seek)
+        self.enter(Stage::Seeking, Command::FindCluster)
     }
 
     /// Offers to run etcd. After failed joins, the offer asks the controller to wait.
@@ -354,7 +363,7 @@ impl Membership {
         match self.phase {
             Phase::Member | Phase::Leaving => {
                 let until = now + READDRESS_TIMEOUT;
-                self.enter(Stage::Readdressing { until }, Command::Readdress)
+                self.enter(Stage::UpdatingUrls { until }, Command::UpdateUrlsViaPeers)
             }
             _ => self.spawn_etcd(now),
         }
@@ -363,7 +372,10 @@ impl Membership {
     fn spawn_etcd(&mut self, now: Duration) -> Vec<Command> {
         self.stage = Stage::Spawning;
         self.spawned_at = now;
-        vec![Command::Say(Role::Starting, Wording::Nothing), Command::Spawn(self.etcd_mode())]
+        vec![
+            Command::SetRole(Role::Starting, Wording::Nothing),
+            Command::SpawnEtcd(self.etcd_mode()),
+        ]
     }
 
     /// Whether etcd creates a cluster, or belongs to an existing one.
@@ -378,18 +390,18 @@ impl Membership {
     }
 
     /// Asks the controller to remove this host's member.
-    fn give_up_member(&mut self, reason: &'static str) -> Vec<Command> {
+    fn request_removal(&mut self, reason: &'static str) -> Vec<Command> {
         self.failed_joins = self.failed_joins.saturating_add(1);
-        self.enter(Stage::GivingUp(reason), Command::GiveUp(reason))
+        self.enter(Stage::RequestingRemoval(reason), Command::RequestRemoval(reason))
     }
 
     fn archive_data(&mut self, reason: &'static str) -> Vec<Command> {
-        self.enter(Stage::Archiving(reason), Command::Archive(reason))
+        self.enter(Stage::Archiving(reason), Command::ArchiveAndForgetMember(reason))
     }
 
     /// Shows this role, and does nothing more until an operator acts.
-    fn rest_as(&mut self, role: Role, why: Wording) -> Vec<Command> {
-        self.enter(Stage::Resting, Command::Say(role, why))
+    fn wait_for_operator_as(&mut self, role: Role, why: Wording) -> Vec<Command> {
+        self.enter(Stage::AwaitingOperator, Command::SetRole(role, why))
     }
 
     /// Enters a stage that begins with one command.

@@ -14,41 +14,41 @@ pub(super) enum Stage {
     /// The host is a spare, and waits for a nomination.
     Offered { since: Duration },
     /// The host is preparing its state directory for a new cluster.
-    Founding,
+    CreatingCluster,
     /// The host is saving its nomination in the state directory.
-    Following,
+    SavingNomination,
     /// The host is correcting its URLs in the member list, before it starts etcd.
-    Readdressing { until: Duration },
+    UpdatingUrls { until: Duration },
     /// The agent is starting the etcd process.
     Spawning,
     /// etcd is running, but has yet to report a leader and the expected cluster ID and member ID.
     Starting {
         since: Duration,
         /// When the state machine last checked whether to show the status "waiting for quorum".
-        judged: Duration,
+        quorum_checked_at: Duration,
     },
     /// The host is saving the IDs that etcd has reported.
-    Accepting { votes: bool },
+    SavingIds { votes: bool },
     /// The host is a member, and its etcd serves clients.
     Serving {
         /// The last time at which etcd reported that it has a leader.
-        led: Duration,
+        leader_seen_at: Duration,
         votes: bool,
         /// The member list has this host's current URLs.
-        listed: bool,
+        has_current_urls: bool,
     },
     /// The agent is killing etcd.
     Killing(AfterKill),
     /// The state machine waits before it starts etcd again.
     Pausing { until: Duration },
     /// The host is archiving the data of a failed attempt to create the cluster.
-    Clearing,
+    ArchivingFailedCluster,
     /// The host is archiving its etcd data and forgetting its membership, for this reason.
     Archiving(&'static str),
     /// The host is asking the controller to remove its member, for this reason.
-    GivingUp(&'static str),
+    RequestingRemoval(&'static str),
     /// The state machine does nothing more until an operator acts.
-    Resting,
+    AwaitingOperator,
 }
 
 /// The next step once a killed etcd has exited.

@@ -24,7 +24,10 @@ const READY: &str = "the log of etcd is ready for an upgrade to 3.7";
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Says why this etcd must not start on the host's data.
-pub(in crate::runtime) fn obstacle(folder: &StateFolder, etcd: &Program) -> Option<String> {
+pub(in crate::runtime) fn reason_log_is_unreadable(
+    folder: &StateFolder,
+    etcd: &Program,
+) -> Option<String> {
     let last = folder.identity().etcd.as_deref().and_then(Version::parse);
     let is_upgrade = etcd.version >= READS_ONLY_NEW && last < Some(READS_ONLY_NEW);
     (is_upgrade && would_be_replayed(&folder.etcd_dir())).then(|| {

@@ -198,7 +198,7 @@ impl Private {
         };
         tokio::select! {
             answer = waited => answer,
-            exit = self.running.ended() => Err(exit.sentence()),
+            exit = self.running.wait_for_exit() => Err(exit.describe()),
         }
     }
 
@@ -214,9 +214,9 @@ impl Private {
     /// Stops this etcd.
     pub(crate) async fn end(self) {
         self.running.signal(Signal::SIGTERM);
-        if tokio::time::timeout(TERM, self.running.ended()).await.is_err() {
+        if tokio::time::timeout(TERM, self.running.wait_for_exit()).await.is_err() {
             self.running.signal(Signal::SIGKILL);
-            self.running.ended().await;
+            self.running.wait_for_exit().await;
         }
     }
 }

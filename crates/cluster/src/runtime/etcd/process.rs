@@ -270,7 +270,7 @@ impl Exit {
     }
 
     /// Describes the exit in one sentence.
-    pub(crate) fn sentence(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         match self.line.as_ref().filter(|_| !self.by_signal) {
             Some(line) => {
                 format!("etcd ended ({}) with the message \"{}\"", self.how, line.message)
@@ -298,7 +298,7 @@ impl Running {
     }
 
     /// Waits until the child exits.
-    pub(crate) async fn ended(&self) -> Exit {
+    pub(crate) async fn wait_for_exit(&self) -> Exit {
         let mut exit = self.exit.clone();
         let ended = exit.wait_for(Option::is_some).await.ok().and_then(|e| e.clone());
         ended.unwrap_or(Exit { how: "cause unknown".into(), by_signal: false, line: None })

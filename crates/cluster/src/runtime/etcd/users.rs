@@ -63,7 +63,7 @@ pub(in crate::runtime) async fn expect(agent: &Context, host: &str) -> Result<()
 
 /// Says why a host with this etcd must not become a member: it would let every host bypass the
 /// permissions that all members enforce today. `None` also if no member at `urls` answers.
-pub(in crate::runtime) async fn would_weaken(
+pub(in crate::runtime) async fn reason_etcd_would_weaken_auth(
     rpc: &Rpc,
     urls: &[String],
     etcd: &Program,
@@ -107,7 +107,7 @@ pub(in crate::runtime) fn obstacle(agent: &Context) -> Option<String> {
                 .to_owned(),
         );
     }
-    match agent.tls.holds_key() {
+    match agent.tls.holds_ca_key() {
         true => None,
         false => Some(
             "only a voter can do this, because it needs the CA key; `quorate cluster \

@@ -7,7 +7,7 @@ use super::{MIN_PAUSE, Round, RoundOutcome};
 use crate::etcd_store::Cause;
 use crate::leader::change::{self, TicketOutcome};
 use crate::leader::decide::{Action, RemovalReason};
-use crate::leader::writes::{self, Closing};
+use crate::leader::writes::{self, ClosingUpdates};
 use crate::records::keys::{ChangeKind, ChangeRecord};
 use crate::runtime::{fault, now_seconds};
 use crate::topology::records::Versioned;
@@ -35,13 +35,14 @@ pub(super) async fn begin(round: &Round<'_>, action: Action) -> Result<RoundOutc
         return Ok(RoundOutcome::Follower);
     }
 
-    let Some(change) = change::ticket(&action, round.topology, &round.agent.host, now_seconds())
+    let Some(change) =
+        change::new_ticket(&action, round.topology, &round.context.host, now_seconds())
     else {
         return Ok(RoundOutcome::Idle);
     };
-    let opened = round.store.txn(writes::open(&change, round.fence)).await?;
+    let opened = round.store.txn(writes::open_ticket(&change, round.fence)).await?;
     if opened.applied {
-        fault::change(change.kind, "opened");
+        fault::change_point(change.kind, "opened");
         apply_with_successors(round, OpenTicket { change, revision: opened.revision }).await?;
     }
     Ok(RoundOutcome::Acted)
@@ -54,27 +55,27 @@ pub(super) async fn resume(
     age: Duration,
 ) -> Result<RoundOutcome, StoreError> {
     let ticket = OpenTicket { change: stored.record.clone(), revision: stored.revision };
-    match change::judge(round.topology, &ticket.change, round.input, age) {
+    match change::check_ticket(round.topology, &ticket.change, round.input, age) {
         TicketOutcome::Done(nomination) => {
-            let closing = change::closing(round.topology, &ticket.change, nomination);
+            let closing = change::closing_updates(round.topology, &ticket.change, nomination);
             close_ticket(round, &ticket, change::DONE, closing).await?;
         }
-        TicketOutcome::CallOff => {
-            close_ticket(round, &ticket, change::CALLED_OFF, Closing::default()).await?;
+        TicketOutcome::Cancel => {
+            close_ticket(round, &ticket, change::CANCELLED, ClosingUpdates::default()).await?;
         }
-        TicketOutcome::Order => apply_with_successors(round, ticket).await?,
+        TicketOutcome::Send => apply_with_successors(round, ticket).await?,
     }
     Ok(RoundOutcome::Acted)
 }
 
 /// Makes another voter the leader. If that succeeds, gives up the controller role too.
 async fn transfer_leadership(round: &Round<'_>, successor: u64) -> Result<(), StoreError> {
-    let moved = round.agent.rpc.move_leader(&round.agent.own_url, successor).await;
+    let moved = round.context.rpc.move_leader(&round.context.own_url, successor).await;
     let to = round.topology.host_of(successor);
     match moved {
         Ok(()) => {
             tracing::info!(to, moved = "yes", "handed the leadership to another voter");
-            round.store.txn(writes::release(round.fence)).await?;
+            round.store.txn(writes::release_controller_role(round.fence)).await?;
         }
         Err(error) => {
             tracing::info!(to, moved = "no", why = error.message, "leadership transfer failed");
@@ -101,13 +102,12 @@ async fn apply(round: &Round<'_>, ticket: &OpenTicket) -> Result<Option<OpenTick
     let change = &ticket.change;
     let why = RemovalReason::for_log(&change.why);
     tracing::info!("{} {}: {why}", change.kind.doing(), change.host);
-    let rpc = &round.agent.rpc;
-    let url = &round.agent.own_url;
+    let rpc = &round.context.rpc;
+    let url = &round.context.own_url;
     let outcome = match change.kind {
-        ChangeKind::Add => rpc
-            .add_learner(url, &change.peer)
-            .await
-            .map(|(id, members)| Some(change::order(round.topology, change, id, &members))),
+        ChangeKind::Add => rpc.add_learner(url, &change.peer).await.map(|(id, members)| {
+            Some(change::build_nomination(round.topology, change, id, &members))
+        }),
         ChangeKind::Promote => rpc.promote(url, change.member).await.map(|()| None),
         ChangeKind::Remove => rpc.remove(url, change.member).await.map(|()| None),
     };
@@ -123,15 +123,16 @@ async fn apply(round: &Round<'_>, ticket: &OpenTicket) -> Result<Option<OpenTick
             return Ok(None);
         }
     };
-    fault::change(change.kind, "made");
+    fault::change_point(change.kind, "made");
 
     // The data of this round may have become too old while the controller waited for etcd.
     let next = if is_outdated(round) {
         None
     } else {
-        change::next(change, round.topology, round.input, now_seconds())
+        change::follow_up_change(change, round.topology, round.input, now_seconds())
     };
-    let closing = Closing { next, ..change::closing(round.topology, change, nomination) };
+    let closing =
+        ClosingUpdates { next, ..change::closing_updates(round.topology, change, nomination) };
     close_ticket(round, ticket, change::DONE, closing).await
 }
 
@@ -141,17 +142,17 @@ async fn close_ticket(
     round: &Round<'_>,
     ticket: &OpenTicket,
     outcome: &str,
-    closing: Closing,
+    closing: ClosingUpdates,
 ) -> Result<Option<OpenTicket>, StoreError> {
-    let history_entry = change::ended(&ticket.change, outcome, now_seconds());
-    let txn = writes::close(&history_entry, ticket.revision, &closing, round.fence);
+    let history_entry = change::history_entry(&ticket.change, outcome, now_seconds());
+    let txn = writes::close_ticket(&history_entry, ticket.revision, &closing, round.fence);
     let closed = round.store.txn(txn).await?;
-    fault::change(ticket.change.kind, "closed");
+    fault::change_point(ticket.change.kind, "closed");
 
     if closed.applied
         && let Some(change) = closing.next
     {
-        fault::change(change.kind, "opened");
+        fault::change_point(change.kind, "opened");
         return Ok(Some(OpenTicket { change, revision: closed.revision }));
     }
     Ok(None)

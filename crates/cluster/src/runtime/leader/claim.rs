@@ -27,8 +27,8 @@ pub(super) async fn claim_role(
         v: keys::VERSION,
         host: agent.host.clone(),
         instance: agent.instance.clone(),
-        member: topology.own.member,
-        term: topology.own.term,
+        member: topology.local_member.member,
+        term: topology.local_member.term,
     };
 
     let current = topology.records.controller.as_ref();

@@ -22,9 +22,9 @@ pub(super) async fn publish_explanation(
     decision: &Decision,
     published: &mut Option<Explanation>,
 ) -> Result<(), StoreError> {
-    let term = round.topology.own.term;
+    let term = round.topology.local_member.term;
     let explanation =
-        Explanation::new(&round.agent.host, term, now_seconds(), round.input, decision);
+        Explanation::new(&round.context.host, term, now_seconds(), round.input, decision);
     if published.as_ref().is_some_and(|published| explanation.same(published)) {
         return Ok(());
     }
@@ -46,7 +46,7 @@ pub(super) async fn delete_stale_records(
         let deadline = request.record.deadline.map(Duration::from_secs);
         deadline.is_some_and(|deadline| clocks.age(request.revision, now) > deadline)
     };
-    if let Some(txn) = writes::sweep(round.topology.stale(has_expired), round.fence) {
+    if let Some(txn) = writes::sweep(round.topology.stale_keys(has_expired), round.fence) {
         round.store.txn(txn).await?;
     }
     Ok(())
@@ -55,7 +55,7 @@ pub(super) async fn delete_stale_records(
 /// Updates the stored list of the voters' URLs, and the stored digest of each member's TLS key.
 pub(super) async fn update_member_records(round: &Round<'_>) -> Result<(), StoreError> {
     let revision = round.topology.records.endpoints.as_ref().map(|stored| stored.revision);
-    if let Some(endpoints) = round.topology.new_endpoints()
+    if let Some(endpoints) = round.topology.updated_endpoints_record()
         && let Some(txn) = writes::endpoints(&endpoints, revision, round.fence)
     {
         round.store.txn(txn).await?;

@@ -27,7 +27,7 @@ use crate::etcd_store::{Endpoints, EtcdStore};
 use crate::leader::clocks::{self, Clocks};
 use crate::leader::decide::{self, Decision, DecisionInput};
 use crate::leader::explanation::Explanation;
-use crate::leader::sightings::Sightings;
+use crate::leader::sightings::LastSeenTracker;
 use crate::leader::space::SpaceHistory;
 use crate::leader::writes::{self, LeaderClaim, NameClaim};
 use crate::records::keys::{self, PerHost};
@@ -54,17 +54,17 @@ const EVENT_BATCH_DELAY: Duration = Duration::from_millis(100);
 const LEARNER_PROBE_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Acts as the controller whenever the local etcd is the leader. Runs until the future is dropped.
-pub(super) async fn run(agent: Arc<Context>) {
-    let mut local_etcd = agent.signals.serving.subscribe();
-    let mut published = None;
+pub(super) async fn run(context: Arc<Context>) {
+    let mut local_etcd = context.signals.serving.subscribe();
+    let mut published_explanation = None;
     loop {
-        let serving = match local_etcd.wait_for(Option::is_some).await {
-            Ok(serving) => serving.clone(),
+        let local_ids = match local_etcd.wait_for(Option::is_some).await {
+            Ok(local_ids) => local_ids.clone(),
             Err(_) => return,
         };
-        let Some(serving) = serving else { continue };
+        let Some(local_ids) = local_ids else { continue };
         tokio::select! {
-            () = run_rounds(&agent, &serving, &mut published) => {}
+            () = run_rounds(&context, &local_ids, &mut published_explanation) => {}
             // The local etcd has exited or was restarted.
             _ = local_etcd.changed() => {}
         }
@@ -72,32 +72,36 @@ pub(super) async fn run(agent: Arc<Context>) {
 }
 
 /// Runs one round after another, for as long as the caller polls this future.
-async fn run_rounds(agent: &Context, serving: &Serving, published: &mut Option<Explanation>) {
+async fn run_rounds(
+    context: &Context,
+    local_ids: &Serving,
+    published_explanation: &mut Option<Explanation>,
+) {
     // Connect only to the local etcd, since the controller runs on the leader's host.
-    let urls = vec![agent.own_url.clone()];
-    let access = Arc::clone(&agent.tls.access);
-    let endpoints = Endpoints::with_access(urls, Some(serving.cluster), true, access);
+    let urls = vec![context.own_url.clone()];
+    let access = Arc::clone(&context.tls.access);
+    let endpoints = Endpoints::with_access(urls, Some(local_ids.cluster), true, access);
     let store = EtcdStore::new(Arc::clone(&endpoints));
-    let mut holds_ca_key = agent.tls.holds_key();
+    let mut holds_ca_key = context.tls.holds_ca_key();
 
     let store_changed = Arc::new(Notify::new());
-    let _watchers = watch_decision_records(agent, &store_changed);
+    let _watchers = watch_decision_records(context, &store_changed);
     let mut controller = Controller {
-        agent,
-        serving,
+        context,
+        local_ids,
         store: &store,
-        memory: LeaderMemory::new(agent),
-        sightings: Sightings::default(),
-        published,
+        memory: LeaderMemory::new(context),
+        last_seen_tracker: LastSeenTracker::default(),
+        published_explanation,
         backoff: Backoff::default(),
     };
-    let mut name_claim = agent.signals.claim.subscribe();
+    let mut name_claim = context.signals.claim.subscribe();
     loop {
         name_claim.mark_unchanged();
 
         // A host that gains or loses the CA's key uses a different certificate, but an open
         // connection would keep the old one.
-        if agent.tls.holds_key() != holds_ca_key {
+        if context.tls.holds_ca_key() != holds_ca_key {
             endpoints.reconnect();
             holds_ca_key = !holds_ca_key;
         }
@@ -108,28 +112,28 @@ async fn run_rounds(agent: &Context, serving: &Serving, published: &mut Option<E
             Ok(RoundOutcome::AwaitingLearners(urls)) => urls,
             _ => Vec::new(),
         };
-        let news = wait_for_news(agent, &store_changed, &mut name_claim, &learner_urls);
-        drop(timeout(pause, news).await);
+        let wakeup = wait_for_wakeup(context, &store_changed, &mut name_claim, &learner_urls);
+        drop(timeout(pause, wakeup).await);
     }
 }
 
 /// The state of the controller task while one etcd process runs on this host.
 struct Controller<'a> {
-    agent: &'a Context,
-    serving: &'a Serving,
+    context: &'a Context,
+    local_ids: &'a Serving,
     /// A client of the local etcd.
     store: &'a EtcdStore,
     memory: LeaderMemory,
-    sightings: Sightings,
+    last_seen_tracker: LastSeenTracker,
     /// The explanation that this host last wrote to the store.
-    published: &'a mut Option<Explanation>,
+    published_explanation: &'a mut Option<Explanation>,
     /// Slows the rounds down while the store rejects requests.
     backoff: Backoff,
 }
 
 /// The data on which the controller acts during one round.
 struct Round<'a> {
-    agent: &'a Context,
+    context: &'a Context,
     store: &'a EtcdStore,
     topology: &'a Topology,
     input: &'a DecisionInput,
@@ -154,27 +158,27 @@ enum RoundOutcome {
 impl Controller<'_> {
     /// Reads the state of the cluster, and acts on it if this host is the controller.
     async fn run_round(&mut self) -> Result<RoundOutcome, StoreError> {
-        let Controller { agent, store, .. } = *self;
+        let Controller { context, store, .. } = *self;
         let Some(LeaderRead { status, records, read_at }) = self.read_if_leader().await? else {
             return Ok(RoundOutcome::Follower);
         };
-        let Some(topology) = topology::read(agent, status, records).await else {
+        let Some(topology) = topology::read(context, status, records).await else {
             return Ok(RoundOutcome::Idle);
         };
         let now = self.memory.epoch.elapsed();
         let input = self.memory.clocks.observe(&topology, now);
-        let last_seen = self.sightings.observe(&topology, now_seconds());
+        let last_seen_updates = self.last_seen_tracker.observe(&topology, now_seconds());
 
         // Reclaim space before any write, since a full store rejects writes.
-        if space::keep(agent, &topology, &input, &mut self.memory.space, now).await {
+        if space::reclaim_if_needed(context, &topology, &input, &mut self.memory.space, now).await {
             return Ok(RoundOutcome::Acted);
         }
 
-        let Some(fence) = claim::claim_role(agent, store, &topology, read_at).await? else {
+        let Some(fence) = claim::claim_role(context, store, &topology, read_at).await? else {
             return Ok(RoundOutcome::Follower);
         };
         self.memory.was_controller = true;
-        let round = Round { agent, store, topology: &topology, input: &input, fence, read_at };
+        let round = Round { context, store, topology: &topology, input: &input, fence, read_at };
         housekeeping::delete_stale_records(&round, &mut self.memory.clocks, now).await?;
 
         // Finish the change that is under way before deciding on another one.
@@ -188,11 +192,11 @@ impl Controller<'_> {
             return changes::begin(&round, action).await;
         }
         self.memory.log_new_reasons(&decision);
-        housekeeping::publish_explanation(&round, &decision, self.published).await?;
+        housekeeping::publish_explanation(&round, &decision, self.published_explanation).await?;
 
         // Do the remaining housekeeping last, since no host waits for it.
         housekeeping::update_member_records(&round).await?;
-        if let Some(txn) = writes::last_seen(&last_seen, fence) {
+        if let Some(txn) = writes::record_last_seen(&last_seen_updates, fence) {
             store.txn(txn).await?;
         }
         if std::mem::take(&mut self.memory.history_may_have_grown) {
@@ -206,9 +210,9 @@ impl Controller<'_> {
     /// Probes the local etcd and reads the cluster's records. Returns `None` unless that etcd is
     /// the leader.
     async fn read_if_leader(&mut self) -> Result<Option<LeaderRead>, StoreError> {
-        let Controller { agent, store, serving, .. } = *self;
+        let Controller { context, store, local_ids, .. } = *self;
         let mut read_at = Instant::now();
-        let probe = agent.rpc.probe(&agent.own_url);
+        let probe = context.rpc.probe(&context.own_url);
         let (status, prefetched) = if self.memory.was_controller {
             // This member probably still leads, so read the records without waiting for the probe.
             let (status, records) = tokio::join!(probe, read_records(store));
@@ -220,13 +224,14 @@ impl Controller<'_> {
         };
 
         let Some(status) = status else { return Ok(None) };
-        let is_own_member = status.cluster == serving.cluster && status.member == serving.member;
+        let is_own_member =
+            status.cluster == local_ids.cluster && status.member == local_ids.member;
         if !is_own_member {
             return Ok(None);
         }
         if status.leader != status.member {
             if status.leader != 0 {
-                self.sightings.follow(status.leader, now_seconds());
+                self.last_seen_tracker.note_other_leader(status.leader, now_seconds());
             }
             return Ok(None);
         }
@@ -247,7 +252,7 @@ impl Controller<'_> {
             }
             Ok(RoundOutcome::Idle | RoundOutcome::AwaitingLearners(_)) => IDLE_INTERVAL,
             Ok(RoundOutcome::Follower) => {
-                self.memory = LeaderMemory::new(self.agent);
+                self.memory = LeaderMemory::new(self.context);
                 STANDBY_INTERVAL
             }
             Err(error @ StoreError::Refused(_)) => {
@@ -283,11 +288,11 @@ struct LeaderMemory {
 }
 
 impl LeaderMemory {
-    fn new(agent: &Context) -> LeaderMemory {
+    fn new(context: &Context) -> LeaderMemory {
         LeaderMemory {
             epoch: Instant::now(),
             was_controller: false,
-            clocks: new_clocks(agent),
+            clocks: new_clocks(context),
             space: SpaceHistory::default(),
             logged_reasons: Vec::new(),
             history_may_have_grown: true,
@@ -296,7 +301,7 @@ impl LeaderMemory {
 
     /// Logs why the controller is not adding, promoting or removing certain hosts.
     fn log_new_reasons(&mut self, decision: &Decision) {
-        let reasons = decide::summed_up(&decision.held);
+        let reasons = decide::summarize_reasons(&decision.held);
         for reason in &reasons {
             if !self.logged_reasons.contains(reason) {
                 tracing::info!("{reason}");
@@ -308,20 +313,21 @@ impl LeaderMemory {
 
 /// Notifies `changed` whenever a record changes that can affect a decision. Dropping the result
 /// stops the watches.
-fn watch_decision_records(agent: &Context, changed: &Arc<Notify>) -> JoinSet<()> {
+fn watch_decision_records(context: &Context, changed: &Arc<Notify>) -> JoinSet<()> {
     let per_host = [PerHost::Host, PerHost::Volunteer, PerHost::Leave, PerHost::Site];
     let cluster_wide = [keys::size(), keys::controller()];
     let mut watchers = JoinSet::new();
     for prefix in per_host.map(PerHost::all).into_iter().chain(cluster_wide) {
-        let watcher = topology::rouse(Arc::clone(&agent.store), prefix, Arc::clone(changed));
+        let watcher =
+            topology::notify_on_change(Arc::clone(&context.store), prefix, Arc::clone(changed));
         task::spawn_in(&mut watchers, watcher);
     }
     watchers
 }
 
 /// Waits for a reason to start the next round early.
-async fn wait_for_news(
-    agent: &Context,
+async fn wait_for_wakeup(
+    context: &Context,
     store_changed: &Notify,
     name_claim: &mut watch::Receiver<Option<NameClaim>>,
     learner_urls: &[String],
@@ -339,17 +345,17 @@ async fn wait_for_news(
         // is not enough here: the agent writes its claim before it sets `signals.claim`, and a
         // round between those two steps sees no claim.
         Ok(()) = name_claim.changed() => {}
-        () = wait_for_any_learner(agent, learner_urls), if awaits_learners => {}
+        () = wait_for_any_learner(context, learner_urls), if awaits_learners => {}
     }
 }
 
 /// Probes these learners until one of them answers. The other members are very busy while learners
 /// join, so this function does not probe them.
-async fn wait_for_any_learner(agent: &Context, learner_urls: &[String]) {
+async fn wait_for_any_learner(context: &Context, learner_urls: &[String]) {
     sleep(MIN_PAUSE).await;
     let probes = learner_urls.iter().map(|url| {
         Box::pin(async move {
-            while agent.rpc.probe(url).await.is_none() {
+            while context.rpc.probe(url).await.is_none() {
                 sleep(LEARNER_PROBE_INTERVAL).await;
             }
         })
@@ -369,21 +375,21 @@ fn unready_learner_urls(topology: &Topology, input: &DecisionInput) -> Vec<Strin
 
 /// Builds the input of a membership decision on any member, as a newly elected controller would.
 /// So the times for which members have been unreachable or ready are all zero.
-pub(super) async fn read_decision_input(agent: &Context) -> Option<DecisionInput> {
-    let status = agent.rpc.probe(&agent.own_url).await?;
-    let records = read_records(&agent.store).await.ok()?;
-    let topology = topology::read(agent, status, records).await?;
-    Some(new_clocks(agent).observe(&topology, Duration::ZERO))
+pub(super) async fn read_decision_input(context: &Context) -> Option<DecisionInput> {
+    let status = context.rpc.probe(&context.own_url).await?;
+    let records = read_records(&context.store).await.ok()?;
+    let topology = topology::read(context, status, records).await?;
+    Some(new_clocks(context).observe(&topology, Duration::ZERO))
 }
 
 async fn read_records(store: &EtcdStore) -> Result<Records, StoreError> {
     topology::records(store, &Records::for_decisions(), UNLIMITED).await
 }
 
-fn new_clocks(agent: &Context) -> Clocks {
+fn new_clocks(context: &Context) -> Clocks {
     Clocks::new(clocks::Settings {
-        dead_after: agent.settings.dead_after,
-        ideal: agent.settings.ideal,
-        strict: agent.settings.strict,
+        dead_after: context.settings.dead_after,
+        ideal: context.settings.ideal,
+        strict: context.settings.strict,
     })
 }

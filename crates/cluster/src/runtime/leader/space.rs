@@ -13,21 +13,21 @@ use crate::topology::Topology;
 
 /// Checks the database size of all members, and frees space if necessary. Returns whether there was
 /// anything to do.
-pub(super) async fn keep(
+pub(super) async fn reclaim_if_needed(
     agent: &Context,
     seen: &Topology,
     observation: &DecisionInput,
     keeper: &mut SpaceHistory,
     now: Duration,
 ) -> bool {
-    let full = match seen.own.full {
+    let full = match seen.local_member.full {
         true => agent.rpc.full_members(&agent.own_url).await.unwrap_or_default(),
         false => Vec::new(),
     };
     let sight = SpaceUsage {
         quota: agent.settings.quota,
         members: seen.members.iter().filter_map(Usage::of).collect(),
-        leader: seen.own.leader,
+        leader: seen.local_member.leader,
         tolerance: observation.votes().tolerance(),
         full,
         revision: seen.records.revision,

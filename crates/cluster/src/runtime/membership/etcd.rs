@@ -31,7 +31,7 @@ const VOTER_POLL: Duration = Duration::from_secs(1);
 
 /// Whether the data of this host's etcd member was removed or replaced. If so, etcd must not start.
 /// The member has forgotten writes that it once acknowledged, so it must not vote in elections.
-pub(crate) fn is_forgetful(agent: &Context) -> bool {
+pub(crate) fn has_lost_data(agent: &Context) -> bool {
     matches!(agent.folder.identity().phase, Phase::Member | Phase::Leaving)
         && agent.folder.data() != DataOwner::Ours
 }
@@ -41,7 +41,7 @@ pub(crate) fn is_forgetful(agent: &Context) -> bool {
 ///
 /// Called when this host has lost its etcd data. The other voters must then remove this host's etcd
 /// member from the cluster, and they need a quorum to do that.
-pub(crate) async fn forgotten(agent: &Context, progress: &Progress) -> String {
+pub(crate) async fn wait_to_report_lost_data(agent: &Context, progress: &Progress) -> String {
     let found = agent.folder.data().found_instead();
     let mut status = agent.status.subscribe();
     if !agent.others_have_quorum() {
@@ -107,7 +107,7 @@ pub(crate) async fn spawn(agent: &Context, mode: Mode) -> io::Result<()> {
 
 /// Asks the local etcd for its status. If `after` is set, the function sleeps before it asks. The
 /// [`ProbeTiming`] in `after` determines how long.
-pub(crate) fn look(
+pub(crate) fn probe(
     agent: &Context,
     after: Option<ProbeTiming>,
 ) -> BoxFuture<'_, Option<MemberStatus>> {
@@ -130,14 +130,14 @@ pub(crate) fn health(agent: &Context, probe: &MemberStatus) -> Health {
     let known = agent.folder.identity();
     let fits = |known: Option<u64>, found: u64| known.is_none_or(|k| k == found);
     Health {
-        ours: fits(known.cluster_id, probe.cluster) && fits(known.member, probe.member),
+        has_expected_ids: fits(known.cluster_id, probe.cluster) && fits(known.member, probe.member),
         led: probe.leader != 0,
         learner: probe.learner,
     }
 }
 
 /// Builds the error message about an unknown etcd that answers at this host's URL.
-pub(crate) fn stranger(agent: &Context) -> String {
+pub(crate) fn wrong_ids_message(agent: &Context) -> String {
     let identity = agent.folder.identity();
     let expected = match (identity.member.map(show_id), identity.cluster_id.map(show_id)) {
         (Some(member), Some(cluster)) => {
@@ -149,7 +149,7 @@ pub(crate) fn stranger(agent: &Context) -> String {
 }
 
 /// Adds this host's own etcd to the endpoints of the store.
-pub(crate) fn use_own(agent: &Context) {
+pub(crate) fn add_local_endpoint(agent: &Context) {
     if !agent.endpoints.urls().contains(&agent.own_url) {
         agent.endpoints.add(&agent.own_url);
     }
@@ -158,7 +158,7 @@ pub(crate) fn use_own(agent: &Context) {
 /// Saves the cluster ID and the member ID in the state directory. Called when the local etcd has
 /// begun to serve clients. A host that creates a cluster also writes the cluster's records to the
 /// store.
-pub(crate) async fn accept(
+pub(crate) async fn save_member_ids(
     agent: &Context,
     mode: Mode,
     votes: bool,
@@ -213,7 +213,7 @@ async fn record_cluster(agent: &Context) {
         by: agent.host.clone(),
         at: now_seconds(),
     };
-    let txn = writes::found(&cluster, &size);
+    let txn = writes::create_cluster_records(&cluster, &size);
     let mut backoff = Backoff::brief();
     // The transaction does nothing if the records already exist, and that counts as success. So
     // retry only if the store returns an error.

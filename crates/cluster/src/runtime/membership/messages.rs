@@ -13,7 +13,7 @@ pub(super) fn render(
     match wording {
         Wording::Nothing => None,
         Wording::Text(text) => Some(text.into()),
-        Wording::Heard => match &agent.etcd.missing {
+        Wording::EventMessage => match &agent.etcd.missing {
             // The store may be unavailable only because this member's etcd cannot run.
             Some(missing) if agent.folder.identity().member.is_some() => {
                 event_message.map(|message| format!("{message}; {missing}"))
@@ -21,7 +21,7 @@ pub(super) fn render(
             _ => event_message.map(Into::into),
         },
         Wording::NoEtcd => agent.etcd.missing.clone(),
-        Wording::Mend { class, times } => {
+        Wording::RepairNeeded { class, times } => {
             Some(ask_for_repair(agent, event_message.unwrap_or_default(), class, times))
         }
     }

@@ -35,10 +35,10 @@ use crate::startup::Start;
 use quorate_base::deadline::until;
 
 /// Runs the membership state machine until this future is dropped.
-pub(super) async fn run(agent: &Arc<Context>, first_step: Start) {
-    let identity = agent.folder.identity();
+pub(super) async fn run(context: &Arc<Context>, first_step: Start) {
+    let identity = context.folder.identity();
     let begin = Event::Begin { start: first_step, phase: identity.phase, member: identity.member };
-    let mut runner = MembershipRunner::new(agent, begin);
+    let mut runner = MembershipRunner::new(context, begin);
     loop {
         let input = match runner.queued.pop_front() {
             Some(input) => input,
@@ -55,7 +55,7 @@ pub(super) async fn run(agent: &Arc<Context>, first_step: Start) {
 
 /// The [`Membership`] state machine, and the futures that produce its events.
 struct MembershipRunner<'a> {
-    agent: &'a Arc<Context>,
+    context: &'a Arc<Context>,
     machine: Membership,
     /// The zero point of the state machine's times.
     epoch: Instant,
@@ -88,11 +88,11 @@ struct MembershipRunner<'a> {
 }
 
 impl<'a> MembershipRunner<'a> {
-    fn new(agent: &'a Arc<Context>, first_event: Event) -> Self {
+    fn new(context: &'a Arc<Context>, first_event: Event) -> Self {
         let (progress, progress_reports) = mpsc::unbounded_channel();
         MembershipRunner {
-            agent,
-            machine: Membership::new(agent.etcd.program.is_some(), agent.settings.no_rejoin),
+            context,
+            machine: Membership::new(context.etcd.program.is_some(), context.settings.no_rejoin),
             epoch: Instant::now(),
             queued: VecDeque::from([first_event.into()]),
             progress: Progress(progress),
@@ -113,92 +113,97 @@ impl<'a> MembershipRunner<'a> {
     /// Runs a quick command to completion, or starts a slow one. `event_message` came with the
     /// event that has caused the command.
     fn carry_out(&mut self, command: Command, event_message: Option<&str>) {
-        let agent = self.agent;
+        let context = self.context;
         let progress = self.progress.clone();
         match command {
             // These commands have no result.
-            Command::Say(role, wording) => {
-                agent.set_role(role, messages::render(agent, wording, event_message));
+            Command::SetRole(role, wording) => {
+                context.set_role(role, messages::render(context, wording, event_message));
             }
-            Command::Tell(wording, next_step) => {
-                let why = messages::render(agent, wording, event_message).unwrap_or_default();
+            Command::LogFailure(wording, next_step) => {
+                let why = messages::render(context, wording, event_message).unwrap_or_default();
                 messages::log_failure(&why, next_step);
             }
-            Command::Kill => {
-                if let Some(process) = agent.etcd_process() {
+            Command::KillEtcd => {
+                if let Some(process) = context.etcd_process() {
                     process.signal(Signal::SIGKILL);
                 }
             }
-            Command::UseOwn => etcd::use_own(agent),
+            Command::UseLocalEtcd => etcd::add_local_endpoint(context),
 
             // These commands only write to the state directory, so their result is known at once.
-            Command::Found => self.queue_result(steps::found(agent)),
-            Command::Follow => match &self.nomination {
-                Some(nomination) => self.queue_result(steps::follow(agent, nomination)),
+            Command::CreateCluster => self.queue_result(steps::prepare_new_cluster(context)),
+            Command::SaveNomination => match &self.nomination {
+                Some(nomination) => self.queue_result(steps::save_nomination(context, nomination)),
                 None => {
-                    self.start(command, async {
+                    self.start_command(command, async {
                         Input::bug("the request to start etcd is missing")
                     });
                 }
             },
-            Command::Clear(reason) => self.queue_result(agent.folder.archive(reason)),
-            Command::Archive(reason) => self.queue_result(steps::abandon(agent, reason)),
+            Command::ArchiveDataOnly(reason) => self.queue_result(context.folder.archive(reason)),
+            Command::ArchiveAndForgetMember(reason) => {
+                self.queue_result(steps::archive_and_forget_member(context, reason))
+            }
 
             // These commands wait for etcd or for other hosts.
-            Command::Seek => self.start(command, async move {
-                steps::seek(agent, &progress).await;
+            Command::FindCluster => self.start_command(command, async move {
+                steps::find_cluster(context, &progress).await;
                 Event::Done.into()
             }),
-            Command::Offer { since, not_before } => self.start(command, async move {
-                let since = agent.started + since.as_secs();
-                let claim = steps::offer_as_spare(agent, since, not_before).await;
+            Command::Offer { since, not_before } => self.start_command(command, async move {
+                let since = context.started + since.as_secs();
+                let claim = steps::offer_as_spare(context, since, not_before).await;
                 Input { offer_claim: Some(claim), ..Event::Done.into() }
             }),
-            Command::Readdress => self.start(command, async move {
-                readdress::through_others(agent).await;
+            Command::UpdateUrlsViaPeers => self.start_command(command, async move {
+                readdress::update_via_peers(context).await;
                 Event::Done.into()
             }),
-            Command::Spawn(_) if etcd::is_forgetful(agent) => {
-                self.start(command, report_lost_data(agent, progress));
+            Command::SpawnEtcd(_) if etcd::has_lost_data(context) => {
+                self.start_command(command, report_lost_data(context, progress));
             }
-            Command::Spawn(mode) => self.start(command, async move {
-                Input::from_write(agent, etcd::spawn(agent, mode).await)
+            Command::SpawnEtcd(mode) => self.start_command(command, async move {
+                Input::from_write(context, etcd::spawn(context, mode).await)
             }),
-            Command::Accept { mode, votes } => {
+            Command::SaveMemberIds { mode, votes } => {
                 let status = self.last_status.clone();
-                self.start(command, async move {
+                self.start_command(command, async move {
                     let Some(status) = status else {
                         return Input::bug("the member ID is unknown");
                     };
-                    Input::from_write(agent, etcd::accept(agent, mode, votes, &status).await)
+                    Input::from_write(
+                        context,
+                        etcd::save_member_ids(context, mode, votes, &status).await,
+                    )
                 });
             }
-            Command::Correct => self.start(command, async move {
-                let is_correct = readdress::through_own(agent).await;
+            Command::UpdateUrlsViaLocalEtcd => self.start_command(command, async move {
+                let is_correct = readdress::update_via_local_etcd(context).await;
                 Input::from(if is_correct { Event::Done } else { Event::Failed })
             }),
-            Command::GiveUp(reason) => self.start(command, async move {
-                steps::give_up_member(agent, reason, &progress).await;
+            Command::RequestRemoval(reason) => self.start_command(command, async move {
+                steps::request_removal(context, reason, &progress).await;
                 Event::Done.into()
             }),
         }
     }
 
     /// Makes `command` the running command, which cancels the previous one.
-    fn start(&mut self, command: Command, work: impl Future<Output = Input> + Send + 'a) {
+    fn start_command(&mut self, command: Command, work: impl Future<Output = Input> + Send + 'a) {
         self.running = Some((command, Box::pin(work)));
     }
 
     fn queue_result(&mut self, result: io::Result<()>) {
-        self.queued.push_back(Input::from_write(self.agent, result));
+        self.queued.push_back(Input::from_write(self.context, result));
     }
 
     /// Waits for the next event. The futures that do work live in `self`, so the ones that lose the
     /// race continue in the next call.
     async fn wait_for_input(&mut self) -> Input {
         self.update_futures();
-        let agent = self.agent;
-        let deadline = self.machine.until().map(|deadline| self.epoch + deadline);
+        let context = self.context;
+        let deadline = self.machine.deadline().map(|deadline| self.epoch + deadline);
         let command_result = async {
             match &mut self.running {
                 Some((_, work)) => work.await,
@@ -217,16 +222,16 @@ impl<'a> MembershipRunner<'a> {
             (nomination, revision) = outcome_of(&mut self.nomination_change) => {
                 self.handle_nomination(nomination, revision)
             }
-            () = outcome_of(&mut self.offer_claim_loss) => Event::Claim.into(),
-            () = agent.signals.unlisted.notified() => Event::Unlisted.into(),
+            () = outcome_of(&mut self.offer_claim_loss) => Event::NameClaimChanged.into(),
+            () = context.signals.unlisted.notified() => Event::RemovedFromCluster.into(),
             status = outcome_of(&mut self.next_probe) => self.handle_probe(status),
-            () = until(deadline) => Event::Time.into(),
+            () = until(deadline) => Event::TimerFired.into(),
         }
     }
 
     /// Starts the futures that the state machine waits for, and drops all other futures.
     fn update_futures(&mut self) {
-        let agent = self.agent;
+        let context = self.context;
 
         if let Some((command, _)) = self.running
             && self.machine.pending_command() != Some(command)
@@ -235,32 +240,32 @@ impl<'a> MembershipRunner<'a> {
         }
 
         if self.etcd_exit.is_none()
-            && let Some(process) = agent.etcd_process()
+            && let Some(process) = context.etcd_process()
         {
-            self.etcd_exit = Some(Box::pin(async move { process.ended().await }));
+            self.etcd_exit = Some(Box::pin(async move { process.wait_for_exit().await }));
         }
 
         // The first probe with a new timing is sent at once. Later probes wait for their interval.
-        let timing = self.machine.looks();
+        let timing = self.machine.probe_timing();
         if timing != self.probe_timing {
             self.probe_timing = timing;
-            self.next_probe = timing.map(|_| etcd::look(agent, None));
+            self.next_probe = timing.map(|_| etcd::probe(context, None));
         } else if timing.is_some() && self.next_probe.is_none() {
-            self.next_probe = Some(etcd::look(agent, timing));
+            self.next_probe = Some(etcd::probe(context, timing));
         }
 
         if !self.machine.awaits_nomination() {
             self.nomination_change = None;
             self.nomination_revision = None;
         } else if self.nomination_change.is_none() {
-            let change = steps::nominated(agent, self.nomination_revision);
+            let change = steps::next_nomination(context, self.nomination_revision);
             self.nomination_change = Some(Box::pin(change));
         }
 
-        if !self.machine.awaits_claim() {
+        if !self.machine.watches_name_claim() {
             self.offer_claim_loss = None;
         } else if self.offer_claim_loss.is_none() {
-            let mut claims = agent.signals.claim.subscribe();
+            let mut claims = context.signals.claim.subscribe();
             let offer_claim = self.offer_claim;
             self.offer_claim_loss = Some(Box::pin(async move {
                 drop(claims.wait_for(|claim| *claim != offer_claim).await);
@@ -269,10 +274,13 @@ impl<'a> MembershipRunner<'a> {
     }
 
     fn handle_exit(&self, exit: &Exit) -> Input {
-        self.agent.signals.serving.send_replace(None);
-        self.agent.set_etcd_process(None);
-        let others = self.agent.others_have_quorum();
-        Input::with_message(Event::EtcdExited { cause: exit.cause(), others }, exit.sentence())
+        self.context.signals.serving.send_replace(None);
+        self.context.set_etcd_process(None);
+        let others_have_quorum = self.context.others_have_quorum();
+        Input::with_message(
+            Event::EtcdExited { cause: exit.cause(), others_have_quorum },
+            exit.describe(),
+        )
     }
 
     fn handle_nomination(&mut self, record: Option<NominateRecord>, revision: i64) -> Input {
@@ -280,18 +288,20 @@ impl<'a> MembershipRunner<'a> {
             record.as_ref().map(|record| Nomination { seq: record.seq, member: record.member });
         self.nomination = record;
         self.nomination_revision = Some(revision);
-        Event::Order(nomination).into()
+        Event::Nomination(nomination).into()
     }
 
     fn handle_probe(&mut self, status: Option<MemberStatus>) -> Input {
-        let agent = self.agent;
-        let health = status.as_ref().map(|status| etcd::health(agent, status));
-        let quorum = agent.status.borrow().cluster.as_ref().is_some_and(|view| view.quorum);
+        let context = self.context;
+        let health = status.as_ref().map(|status| etcd::health(context, status));
+        let quorum = context.status.borrow().cluster.as_ref().is_some_and(|view| view.quorum);
         self.last_status = status;
 
-        let event = Event::Look { health, quorum };
+        let event = Event::Probed { health, quorum };
         match health {
-            Some(health) if !health.ours => Input::with_message(event, etcd::stranger(agent)),
+            Some(health) if !health.has_expected_ids => {
+                Input::with_message(event, etcd::wrong_ids_message(context))
+            }
             _ => event.into(),
         }
     }
@@ -299,13 +309,13 @@ impl<'a> MembershipRunner<'a> {
 
 /// Runs instead of etcd if the member's data is lost. Waits until the other voters have a quorum,
 /// and then reports the loss as an exit of etcd.
-async fn report_lost_data(agent: &Context, progress: Progress) -> Input {
-    let message = etcd::forgotten(agent, &progress).await;
+async fn report_lost_data(context: &Context, progress: Progress) -> Input {
+    let message = etcd::wait_to_report_lost_data(context, &progress).await;
 
     // An operator may have restored the data during the wait.
-    let is_still_lost = etcd::is_forgetful(agent);
+    let is_still_lost = etcd::has_lost_data(context);
     let cause = if is_still_lost { Cause::Logged(Class::Amnesia) } else { Cause::Unknown };
-    Input::with_message(Event::EtcdExited { cause, others: true }, message)
+    Input::with_message(Event::EtcdExited { cause, others_have_quorum: true }, message)
 }
 
 /// An event for the state machine, with the details that only the runner needs.
@@ -329,12 +339,12 @@ impl Input {
     }
 
     /// Converts the result of a write to the state directory.
-    fn from_write(agent: &Context, result: io::Result<()>) -> Self {
+    fn from_write(context: &Context, result: io::Result<()>) -> Self {
         match result {
             Ok(()) => Event::Done.into(),
             Err(error) => {
-                let path = agent.folder.path().display();
-                Input::with_message(Event::Refused, format!("cannot write to {path}: {error}"))
+                let path = context.folder.path().display();
+                Input::with_message(Event::WriteFailed, format!("cannot write to {path}: {error}"))
             }
         }
     }
@@ -342,7 +352,7 @@ impl Input {
     /// Reports that a command needs a value which no earlier command has stored.
     fn bug(problem: &str) -> Self {
         let message = format!("cannot join: {problem}; this is a bug in quorate, please report it");
-        Input::with_message(Event::Refused, message)
+        Input::with_message(Event::WriteFailed, message)
     }
 }
 
@@ -353,12 +363,12 @@ pub(super) struct Progress(mpsc::UnboundedSender<Input>);
 impl Progress {
     /// Reports that no member answers yet.
     pub(super) fn report_unreachable(&self, why: String) {
-        self.0.send(Input::with_message(Event::Silent, why)).ok();
+        self.0.send(Input::with_message(Event::ClusterUnreachable, why)).ok();
     }
 
     /// Reports why the command is blocked, for example because a member rejects this host.
     pub(super) fn report_blocked(&self, why: String) {
-        self.0.send(Input::with_message(Event::Barred, why)).ok();
+        self.0.send(Input::with_message(Event::Blocked, why)).ok();
     }
 }
 

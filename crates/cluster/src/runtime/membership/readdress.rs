@@ -12,7 +12,7 @@ use crate::runtime::etcd::rpc::Member;
 /// To detect a change, the function reads the old URLs from the state directory. It does not ask
 /// the other voters for the old URLs. Asking could delay every start, because those voters may have
 /// no quorum without this member.
-pub(crate) async fn through_others(agent: &Context) {
+pub(crate) async fn update_via_peers(agent: &Context) {
     let identity = agent.folder.identity();
     if same(&identity.peer, &agent.addresses.peer) {
         return;
@@ -29,7 +29,7 @@ pub(crate) async fn through_others(agent: &Context) {
 
 /// Asks the local etcd to correct this member's peer URLs. That etcd must already accept client
 /// requests. Returns whether the member list is now correct.
-pub(crate) async fn through_own(agent: &Context) -> bool {
+pub(crate) async fn update_via_local_etcd(agent: &Context) -> bool {
     let Some(own) = agent.folder.identity().member else { return true };
     let Some((_, members)) = agent.rpc.members(&agent.own_url).await else { return false };
     correct(agent, &agent.own_url, own, &members).await

@@ -36,7 +36,7 @@ const NAMED: Duration = Duration::from_secs(5);
 /// etcd derives the cluster ID from the peer URLs and that token. A host that loses its state
 /// directory may create a second cluster with the same URLs. The random token ensures that the two
 /// clusters still get different IDs.
-pub(crate) fn found(agent: &Context) -> io::Result<()> {
+pub(crate) fn prepare_new_cluster(agent: &Context) -> io::Result<()> {
     agent.folder.archive("found")?;
     agent.folder.update(|i| {
         i.phase = Phase::Bootstrapping;
@@ -52,7 +52,7 @@ pub(crate) fn found(agent: &Context) -> io::Result<()> {
 }
 
 /// Waits until the cluster answers, and checks that this host belongs to it.
-pub(crate) async fn seek(agent: &Context, progress: &Progress) {
+pub(crate) async fn find_cluster(agent: &Context, progress: &Progress) {
     tls::obtained(agent, progress).await;
     if !*agent.signals.cluster_confirmed.borrow() || agent.endpoints.expected().is_none() {
         let seeds: Vec<String> = known(agent).into_iter().map(|seed| seed.text).collect();
@@ -60,11 +60,11 @@ pub(crate) async fn seek(agent: &Context, progress: &Progress) {
     }
     let mut backoff = Backoff::brief();
     loop {
-        let mut asked = std::pin::pin!(settle(agent));
+        let mut asked = std::pin::pin!(confirm_cluster_identity(agent));
         let answer = tokio::select! {
             answer = &mut asked => answer,
-            // If the seeds are unreachable, `settle` fails only after a long timeout. So try plain
-            // TCP connections meanwhile, to report the reason sooner.
+            // If the seeds are unreachable, `confirm_cluster_identity` fails only after a long
+            // timeout. So try plain TCP connections meanwhile, to report the reason sooner.
             why = unreachable(agent) => {
                 progress.report_unreachable(why);
                 asked.await
@@ -112,7 +112,7 @@ fn known(agent: &Context) -> Vec<Url> {
 ///
 /// After a successful check, the function saves the cluster's UUID in the directory, along with
 /// etcd's cluster ID, token and timeouts.
-pub(crate) async fn settle(agent: &Context) -> Result<(), StartError> {
+pub(crate) async fn confirm_cluster_identity(agent: &Context) -> Result<(), StartError> {
     let unknown = |why: String| StartError::Io {
         what: "cannot join the cluster",
         path: std::path::PathBuf::new(),
@@ -168,7 +168,7 @@ pub(crate) async fn offer_as_spare(agent: &Context, since: u64, not_before: u64)
         // client.
         if let Some(etcd) = &agent.etcd.program
             && agent.folder.identity().phase == Phase::None
-            && Box::pin(crate::runtime::etcd::users::would_weaken(
+            && Box::pin(crate::runtime::etcd::users::reason_etcd_would_weaken_auth(
                 &agent.rpc,
                 &agent.endpoints.urls(),
                 etcd,
@@ -188,7 +188,7 @@ pub(crate) async fn offer_as_spare(agent: &Context, since: u64, not_before: u64)
             not_before,
             etcd: agent.etcd.program.as_ref().map(|e| e.version.to_string()).unwrap_or_default(),
         };
-        match agent.store.txn(writes::volunteer(&agent.host, &offer, held)).await {
+        match agent.store.txn(writes::offer_as_spare(&agent.host, &offer, held)).await {
             Ok(done) if done.applied => {
                 fault::point("volunteered");
                 return held;
@@ -204,7 +204,10 @@ pub(crate) async fn offer_as_spare(agent: &Context, since: u64, not_before: u64)
 /// Reads this host's nomination, which is the controller's instruction to start etcd. Also returns
 /// the store revision of the read. If the caller passes that revision as `seen`, the next call
 /// waits until the nomination changes.
-pub(crate) async fn nominated(agent: &Context, seen: Option<i64>) -> (Option<NominateRecord>, i64) {
+pub(crate) async fn next_nomination(
+    agent: &Context,
+    seen: Option<i64>,
+) -> (Option<NominateRecord>, i64) {
     let key = PerHost::Nominate.of(&agent.host);
     if let Some(revision) = seen
         && let Ok(mut changes) = agent.store.watch(&key, revision + 1).await
@@ -233,7 +236,7 @@ fn ordered(key: &str, batch: &Batch) -> Option<NominateRecord> {
 
 /// Prepares the state directory so that this host can join as a member. Call this after the
 /// controller has selected this host.
-pub(crate) fn follow(agent: &Context, order: &NominateRecord) -> io::Result<()> {
+pub(crate) fn save_nomination(agent: &Context, order: &NominateRecord) -> io::Result<()> {
     fault::point("nominated");
     agent.folder.archive("stale")?;
     fault::point("archived");
@@ -252,16 +255,16 @@ pub(crate) fn follow(agent: &Context, order: &NominateRecord) -> io::Result<()> 
 }
 
 /// Archives the etcd data, and forgets that this host was a member.
-pub(crate) fn abandon(agent: &Context, reason: &str) -> io::Result<()> {
+pub(crate) fn archive_and_forget_member(agent: &Context, reason: &str) -> io::Result<()> {
     agent.folder.archive(reason)?;
     agent.folder.update(|i| i.forget_membership())?;
-    resign(agent);
+    drop_member_credentials(agent);
     Ok(())
 }
 
 /// Makes this host stop using its member certificate and the CA's key. From now on, this host
 /// connects as an ordinary client.
-pub(crate) fn resign(agent: &Context) {
+pub(crate) fn drop_member_credentials(agent: &Context) {
     agent.tls.resign();
     // Reconnect, since a connection keeps the certificate that it was opened with.
     agent.rpc.renew();
@@ -274,7 +277,7 @@ pub(crate) fn resign(agent: &Context) {
 /// The caller must leave the etcd data in place until this function returns, even if the data is
 /// damaged. If an operator repairs the data before the request is stored, this host can stay a
 /// member.
-pub(crate) async fn give_up_member(agent: &Context, reason: &str, progress: &Progress) {
+pub(crate) async fn request_removal(agent: &Context, reason: &str, progress: &Progress) {
     let identity = agent.folder.identity();
     let Some(member) = identity.member else { return };
     let leave = LeaveRecord {

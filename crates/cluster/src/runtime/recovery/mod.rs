@@ -138,7 +138,7 @@ async fn lost_quorum(
     }
     let peer = address::new_peer_urls(peer, &identity.peer)
         .map_err(|why| Failure::Refused(why.to_string()))?;
-    if let Some(why) = old_entries::obstacle(folder, etcd) {
+    if let Some(why) = old_entries::reason_log_is_unreadable(folder, etcd) {
         return Err(Failure::Refused(why));
     }
     let found = survey(folder, etcd, from).await?;

@@ -29,24 +29,24 @@ pub(crate) struct KnownHosts {
     /// The client URLs that the state directory has of the other voters.
     voters: Vec<Url>,
     /// These URLs, and then the seeds.
-    pub(crate) all: Vec<String>,
+    pub(crate) urls: Vec<String>,
 }
 
 impl KnownHosts {
     pub(crate) fn new(folder: &state_folder::StateFolder, addresses: &Addresses) -> KnownHosts {
-        let mut all = folder.remembered_endpoints();
-        all.retain(|url| !addresses.client.contains(url));
-        let voters = all.iter().filter_map(|url| Url::parse("", url, CLIENT_PORT).ok()).collect();
+        let mut urls = folder.remembered_endpoints();
+        urls.retain(|url| !addresses.client.contains(url));
+        let voters = urls.iter().filter_map(|url| Url::parse("", url, CLIENT_PORT).ok()).collect();
         let seeds = addresses.seeds.iter().map(|seed| seed.text.clone());
-        all.extend(seeds.filter(|url| !addresses.client.contains(url)));
+        urls.extend(seeds.filter(|url| !addresses.client.contains(url)));
         let mut seen = HashSet::new();
-        all.retain(|url| seen.insert(url.clone()));
-        KnownHosts { voters, all }
+        urls.retain(|url| seen.insert(url.clone()));
+        KnownHosts { voters, urls }
     }
 
     /// Whether one of the hosts answers as a member of the cluster `ours`.
     pub(crate) async fn has_member_of(&self, ours: Option<u64>, rpc: &Rpc) -> bool {
-        let answers = join_all(self.all.iter().map(|url| rpc.members(url))).await;
+        let answers = join_all(self.urls.iter().map(|url| rpc.members(url))).await;
         answers.into_iter().flatten().any(|(cluster, _)| Some(cluster) == ours)
     }
 
@@ -77,13 +77,13 @@ pub(crate) async fn warn_about_seeds(agent: &Context) {
 }
 
 /// The result of contacting the known hosts. If a contacted host belongs to another cluster, the
-/// field `stranger` holds that host's URL and cluster ID.
-pub(crate) struct Contacted {
-    pub(crate) answer: Contact,
-    pub(crate) stranger: Option<(String, u64)>,
-    pub(crate) ours: Option<u64>,
+/// field `foreign_cluster` holds that host's URL and cluster ID.
+pub(crate) struct Replies {
+    pub(crate) summary: Contact,
+    pub(crate) foreign_cluster: Option<(String, u64)>,
+    pub(crate) own_cluster_id: Option<u64>,
     /// Whether any of the contacted hosts reported that the cluster has a leader.
-    pub(crate) led: bool,
+    pub(crate) has_leader: bool,
 }
 
 /// Contacts all known hosts at startup. Also gets this host's certificate, and checks for
@@ -98,10 +98,10 @@ pub(crate) async fn make(
     (addresses, identity): (&Addresses, &StateIdentity),
     tls: &tls::Credentials,
     cold: bool,
-) -> Result<Contacted, StartError> {
+) -> Result<Replies, StartError> {
     let ask = |patience| contact(rpc, known, addresses, identity, patience);
     let any_answers = async {
-        let asked = known.all.iter().map(|url| rpc.members(url));
+        let asked = known.urls.iter().map(|url| rpc.members(url));
         join_all(asked).await.iter().any(Option::is_some)
     };
     let examined = async {
@@ -134,7 +134,7 @@ pub(crate) async fn make(
         // The hosts that answered so far do not list this member. If this result were returned, the
         // agent would conclude that the member was removed, and archive its data. So first ask
         // again, and give every host enough time to answer.
-        Contacted { answer: Contact::Answers(Listed::No), .. } => ask(Duration::MAX).await,
+        Replies { summary: Contact::Answers(Listed::No), .. } => ask(Duration::MAX).await,
         contact => Ok(contact),
     }
 }
@@ -147,8 +147,8 @@ async fn contact(
     addresses: &Addresses,
     identity: &StateIdentity,
     patience: Duration,
-) -> Result<Contacted, StartError> {
-    let asked = known.all.iter().map(|url| async move {
+) -> Result<Replies, StartError> {
+    let asked = known.urls.iter().map(|url| async move {
         let both = async {
             let list = rpc.members(url).await?;
             Some((list, rpc.probe(url).await))
@@ -160,12 +160,12 @@ async fn contact(
     if answers.iter().all(|(_, answer)| answer.is_none()) && !identity.is_of_cluster() {
         silent_peer_ports(rpc, &addresses.seeds).await?;
     }
-    let (mut replies, mut stranger) = (Vec::new(), None);
+    let (mut replies, mut foreign_cluster) = (Vec::new(), None);
     for (url, answer) in answers {
         let reply = match answer {
             None => SeedReply::Silent,
             Some(((cluster, _), _)) if ours.is_some_and(|ours| ours != cluster) => {
-                stranger = Some((url.clone(), cluster));
+                foreign_cluster = Some((url.clone(), cluster));
                 SeedReply::Foreign
             }
             Some(((_, members), probe)) => {
@@ -183,10 +183,10 @@ async fn contact(
         replies.push(AskedHost { reply, is_voter });
     }
 
-    let answer = Contact::from_replies(&replies, identity.phase, identity.member.is_some());
-    let led =
+    let summary = Contact::from_replies(&replies, identity.phase, identity.member.is_some());
+    let has_leader =
         replies.iter().any(|host| matches!(host.reply, SeedReply::Ours { has_leader: true, .. }));
-    Ok(Contacted { answer, stranger, ours, led })
+    Ok(Replies { summary, foreign_cluster, own_cluster_id: ours, has_leader })
 }
 
 /// From etcd 3.6 on, a peer port answers no client request, so it looks like a seed that is down.

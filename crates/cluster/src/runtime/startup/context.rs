@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex};
 use tokio::sync::{mpsc, watch};
 
 use super::first_contact::FirstContact;
+use super::installation::EtcdInstallation;
 use super::local_host::LocalHost;
-use super::server::Server;
 use crate::address::Url;
 use crate::etcd_store::{Endpoints, EtcdStore};
 use crate::runtime::config::Settings;
@@ -20,14 +20,14 @@ use crate::{ClusterStatus, Role, StartError};
 pub(super) fn build(
     config: &Config,
     host: LocalHost,
-    answers: FirstContact,
+    first_contact: FirstContact,
     endpoints: Arc<Endpoints>,
     orders: mpsc::Sender<AgentOrder>,
     foreign_seeds: Option<String>,
 ) -> Result<Arc<Context>, StartError> {
-    let LocalHost { addresses, listen, folder, server, .. } = host;
-    let FirstContact { tls, rpc, .. } = answers;
-    let etcd = prepare_local_etcd(config, server)?;
+    let LocalHost { addresses, listen, folder, etcd: installation, .. } = host;
+    let FirstContact { credentials: tls, rpc, .. } = first_contact;
+    let etcd = prepare_local_etcd(config, installation)?;
 
     let identity = folder.identity();
     let mut status = ClusterStatus::new(Role::Starting, &identity.instance);
@@ -64,7 +64,10 @@ pub(super) fn build(
     }))
 }
 
-fn prepare_local_etcd(config: &Config, server: Server) -> Result<LocalEtcd, StartError> {
+fn prepare_local_etcd(
+    config: &Config,
+    installation: EtcdInstallation,
+) -> Result<LocalEtcd, StartError> {
     let system_error = |what, source| StartError::Io { what, path: PathBuf::new(), source };
     let starter = match &config.child_program {
         Some(path) => path.clone(),
@@ -73,11 +76,11 @@ fn prepare_local_etcd(config: &Config, server: Server) -> Result<LocalEtcd, Star
     };
     let spawner = Spawner::start().map_err(|error| system_error("cannot start a thread", error))?;
 
-    let (program, missing) = match server {
-        Server::Etcd(program) => (Some(program), None),
-        Server::Never => (None, None),
-        Server::Nowhere(why) => (None, Some(StartError::NoEtcd { why }.to_string())),
-        Server::Unfit(why) => (None, Some(why)),
+    let (program, missing) = match installation {
+        EtcdInstallation::Usable(program) => (Some(program), None),
+        EtcdInstallation::Forbidden => (None, None),
+        EtcdInstallation::Missing(why) => (None, Some(StartError::NoEtcd { why }.to_string())),
+        EtcdInstallation::Unsuitable(why) => (None, Some(why)),
     };
     Ok(LocalEtcd { program, missing, starter, spawner, child: Mutex::new(None) })
 }

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use super::contact::{self, Contacted, KnownHosts};
+use super::contact::{self, KnownHosts, Replies};
 use super::local_host::LocalHost;
 use crate::StartError;
 use crate::runtime::Config;
@@ -16,9 +16,9 @@ use crate::state_folder::Phase;
 
 /// The answers of the other hosts, and the credentials with which this host has asked them.
 pub(super) struct FirstContact {
-    pub(super) tls: Credentials,
+    pub(super) credentials: Credentials,
     pub(super) rpc: Rpc,
-    pub(super) contact: Contacted,
+    pub(super) replies: Replies,
     /// Whether this host has used its join token to request a certificate.
     pub(super) has_requested_certificate: bool,
 }
@@ -26,7 +26,7 @@ pub(super) struct FirstContact {
 impl FirstContact {
     /// Contacts the `known` hosts. Falls back from `credentials` to the stored certificate if this
     /// host's cluster does not use the CA of the join token.
-    pub(super) async fn make(
+    pub(super) async fn ask_hosts(
         config: &Config,
         host: &LocalHost,
         known: &KnownHosts,
@@ -45,8 +45,8 @@ impl FirstContact {
             let rpc = Rpc::new(Arc::clone(&tls.access));
             let has_requested_certificate = tls.lacks_certificate();
             let cold = has_data && !has_requested_certificate;
-            let contact = contact::make(&rpc, known, (addresses, &identity), &tls, cold).await?;
-            Ok(FirstContact { tls, rpc, contact, has_requested_certificate })
+            let replies = contact::make(&rpc, known, (addresses, &identity), &tls, cold).await?;
+            Ok(FirstContact { credentials: tls, rpc, replies, has_requested_certificate })
         };
         let Some(stored) = stored else { return contact_with(credentials).await };
 
@@ -57,7 +57,7 @@ impl FirstContact {
             let outcome = contact_with(credentials).await;
             let own_cluster_answers = outcome
                 .as_ref()
-                .is_ok_and(|answers| matches!(answers.contact.answer, Contact::Answers(_)));
+                .is_ok_and(|answers| matches!(answers.replies.summary, Contact::Answers(_)));
             if own_cluster_answers || !known.has_usable_voter(&stored).await {
                 return outcome;
             }

@@ -4,9 +4,9 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use super::delay::Delay;
+use super::blocker::Blocker;
+use super::installation::EtcdInstallation;
 use super::listen::ListenUrls;
-use super::server::Server;
 use super::{options, ports, seeds};
 use crate::StartError;
 use crate::address::{self, Addresses, Typed, Url};
@@ -27,9 +27,9 @@ pub(super) struct LocalHost {
     /// The URLs to listen on; empty if this host does not run etcd for now.
     pub(super) listen: Listen,
     pub(super) folder: Arc<StateFolder>,
-    pub(super) server: Server,
+    pub(super) etcd: EtcdInstallation,
     /// Set if the host has to wait for the network before its first step.
-    pub(super) delay: Option<Delay>,
+    pub(super) blocker: Option<Blocker>,
 }
 
 impl LocalHost {
@@ -59,8 +59,8 @@ impl LocalHost {
 
         // A slow start could delay other hosts if this host creates the cluster or is a member.
         let is_urgent = addresses.seeds.is_empty() || folder.identity().phase != Phase::None;
-        let server = Server::find(config, is_urgent).await?;
-        if let Server::Etcd(_) = server {
+        let etcd = EtcdInstallation::find(config, is_urgent).await?;
+        if let EtcdInstallation::Usable(_) = etcd {
             process::end_orphans(&folder.etcd_dir()).await;
             match ports::are_free(&listen).await {
                 Err(error @ StartError::NoAddress { .. }) => network_error = Some(error),
@@ -73,24 +73,24 @@ impl LocalHost {
             listen = Listen::default();
         }
 
-        let mut delay = None;
+        let mut blocker = None;
         if let Some(error) = network_error {
             if !can_work_alone(config.graph, &folder) {
                 return Err(error);
             }
-            delay = Some(Delay::Network(Box::new(urls)));
+            blocker = Some(Blocker::Network(Box::new(urls)));
             listen = Listen::default();
         }
 
         let mistaken_seeds = seeds.mistaken;
         let host =
-            LocalHost { addresses, mistaken_seeds, own_addresses, listen, folder, server, delay };
+            LocalHost { addresses, mistaken_seeds, own_addresses, listen, folder, etcd, blocker };
         Ok((host, credentials))
     }
 
     /// Makes this host a client, because its etcd is unsuitable for the given reason.
     pub(super) fn give_up_etcd(&mut self, why: String) {
-        self.server = Server::Unfit(why);
+        self.etcd = EtcdInstallation::Unsuitable(why);
         self.listen = Listen::default();
     }
 }

@@ -6,17 +6,17 @@
 //!
 //! All checks run before the first task starts, and none of them changes etcd's data.
 
+mod blocker;
 mod contact;
 mod context;
-mod delay;
 mod first_contact;
+mod installation;
 mod listen;
 mod local_host;
 mod options;
 pub(super) mod ports;
 mod refusal;
 mod seeds;
-mod server;
 mod supervisor;
 
 use std::sync::Arc;
@@ -25,12 +25,12 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
+use self::blocker::Blocker;
 use self::contact::KnownHosts;
-use self::delay::Delay;
 use self::first_contact::FirstContact;
+use self::installation::EtcdInstallation;
 use self::listen::ListenUrls;
 use self::local_host::{LocalHost, choose_addresses};
-use self::server::Server;
 use super::etcd::{old_entries, users};
 use super::membership::steps;
 use super::name_claim::{self, ClaimError};
@@ -38,7 +38,7 @@ use super::tls::Credentials;
 use super::{ClusterHandle, Config, Context};
 use crate::StartError;
 use crate::etcd_store::Endpoints;
-use crate::startup::{self, Contact, Start, StartFacts};
+use crate::startup::{self, Contact, EtcdAvailability, Start, StartFacts};
 use crate::state_folder::{Phase, StateIdentity};
 use crate::tls::TlsError;
 
@@ -60,61 +60,62 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
     let (mut host, credentials) = LocalHost::inspect(&config).await?;
     let identity = host.folder.identity();
     let data = host.folder.data();
-    let known = KnownHosts::new(&host.folder, &host.addresses);
-    let answers = FirstContact::make(&config, &host, &known, credentials).await?;
+    let known_hosts = KnownHosts::new(&host.folder, &host.addresses);
+    let first_contact = FirstContact::ask_hosts(&config, &host, &known_hosts, credentials).await?;
     let facts = StartFacts {
         phase: identity.phase,
         data,
         knows_cluster: identity.cluster_uuid.is_some(),
-        seeds: !host.addresses.seeds.is_empty(),
-        contact: answers.contact.answer,
-        server: host.server.kind(),
+        has_seeds: !host.addresses.seeds.is_empty(),
+        contact: first_contact.replies.summary,
+        etcd: host.etcd.availability(),
     };
 
-    let first_step = choose_first_step(facts, &mut host, &answers, &known).await;
+    let first_step = choose_first_step(facts, &mut host, &first_contact, &known_hosts).await;
     refusal::check_seeds(first_step, &config, host.mistaken_seeds.first())?;
-    refusal::check_first_step(first_step, &host, data, &answers.contact)?;
+    refusal::check_first_step(first_step, &host, data, &first_contact.replies)?;
 
     // A host that waits for the network does not know its addresses yet, so it leaves the CA and
     // the join token to its next start.
-    let mut delay = host.delay.take();
-    if delay.is_none() {
-        ensure_certificate_source(first_step, &identity, &answers.tls)?;
+    let mut blocker = host.blocker.take();
+    if blocker.is_none() {
+        ensure_certificate_source(first_step, &identity, &first_contact.credentials)?;
     }
 
-    let cluster_has_leader = answers.contact.led;
-    let foreign_seeds = refusal::foreign_seed_notice(&answers.contact, &host.addresses, data);
+    let cluster_has_leader = first_contact.replies.has_leader;
+    let foreign_seeds = refusal::foreign_seed_notice(&first_contact.replies, &host.addresses, data);
     let is_run_by_agents = !config.flags.no_server;
-    let access = Arc::clone(&answers.tls.access);
+    let access = Arc::clone(&first_contact.credentials.access);
     let endpoints =
-        Endpoints::with_access(known.all, identity.cluster_id, is_run_by_agents, access);
+        Endpoints::with_access(known_hosts.urls, identity.cluster_id, is_run_by_agents, access);
     let (order_sender, orders) = mpsc::channel(ORDER_QUEUE_CAPACITY);
-    let agent = context::build(&config, host, answers, endpoints, order_sender, foreign_seeds)?;
+    let context =
+        context::build(&config, host, first_contact, endpoints, order_sender, foreign_seeds)?;
 
     // Without a leader, the claim would time out. That would delay the start of this host's etcd,
     // which the other members may need for a quorum.
     if cluster_has_leader {
-        claim_name_early(&agent).await?;
+        claim_name_early(&context).await?;
     }
 
-    match save_state(&agent) {
-        Err(error) if error.is_disk_full() => delay = delay.or(Some(Delay::Disk)),
+    match save_state(&context) {
+        Err(error) if error.is_disk_full() => blocker = blocker.or(Some(Blocker::Disk)),
         saved => saved?,
     }
 
     // This host is not a member, but may still have a member's certificate and permissions from an
     // earlier run.
-    if first_step == Start::Seek && identity.phase == Phase::None {
-        steps::resign(&agent);
+    if first_step == Start::FindCluster && identity.phase == Phase::None {
+        steps::drop_member_credentials(&context);
     }
 
-    Ok(supervisor::spawn(agent, first_step, delay, orders))
+    Ok(supervisor::spawn(context, first_step, blocker, orders))
 }
 
 /// Makes those checks of [`start`] that read only the flags and the etcd program.
 pub async fn check(config: &Config) -> Result<(), StartError> {
     ListenUrls::new(&choose_addresses(config)?, config.flags.tls.join_port)?;
-    Server::find(config, true).await?;
+    EtcdInstallation::find(config, true).await?;
     Ok(())
 }
 
@@ -123,22 +124,22 @@ pub async fn check(config: &Config) -> Result<(), StartError> {
 async fn choose_first_step(
     facts: StartFacts,
     host: &mut LocalHost,
-    answers: &FirstContact,
-    known: &KnownHosts,
+    first_contact: &FirstContact,
+    known_hosts: &KnownHosts,
 ) -> Start {
-    let contact = &answers.contact;
-    let facts_without_etcd = StartFacts { server: startup::Server::Nowhere, ..facts };
+    let replies = &first_contact.replies;
+    let facts_without_etcd = StartFacts { etcd: EtcdAvailability::Missing, ..facts };
     let mut first_step = startup::decide(facts);
 
     // The certificate of another cluster must not replace the one that fits this host's data.
-    let only_strangers_answer =
-        contact.stranger.is_some() && !matches!(facts.contact, Contact::Answers(_));
-    if answers.has_requested_certificate && only_strangers_answer {
-        first_step = Start::RefuseForeign;
+    let only_foreign_hosts_answer =
+        replies.foreign_cluster.is_some() && !matches!(facts.contact, Contact::Answers(_));
+    if first_contact.has_requested_certificate && only_foreign_hosts_answer {
+        first_step = Start::RefuseForeignCluster;
     }
 
-    if matches!(first_step, Start::Spawn | Start::CreateClusterAgain)
-        && let Some(why) = find_upgrade_obstacle(host, contact.led)
+    if matches!(first_step, Start::StartEtcd | Start::CreateClusterAgain)
+        && let Some(why) = find_upgrade_obstacle(host, replies.has_leader)
     {
         tracing::warn!("{why}. For now, this host acts as a client and does not run etcd");
         host.give_up_etcd(why);
@@ -146,11 +147,13 @@ async fn choose_first_step(
     }
 
     // A single member with an old etcd would let every host bypass its permissions.
-    let would_become_spare = first_step == Start::Seek && facts.phase == Phase::None;
+    let would_become_spare = first_step == Start::FindCluster && facts.phase == Phase::None;
     if would_become_spare
-        && contact.led
-        && let Server::Etcd(program) = &host.server
-        && let Some(why) = users::would_weaken(&answers.rpc, &known.all, program).await
+        && replies.has_leader
+        && let EtcdInstallation::Usable(program) = &host.etcd
+        && let Some(why) =
+            users::reason_etcd_would_weaken_auth(&first_contact.rpc, &known_hosts.urls, program)
+                .await
     {
         tracing::warn!("this host cannot be a voter: {why}");
         host.give_up_etcd(why);
@@ -164,16 +167,16 @@ async fn choose_first_step(
 
 /// Returns the reason why the installed etcd must not start on this host's older data, if any.
 fn find_upgrade_obstacle(host: &LocalHost, cluster_has_leader: bool) -> Option<String> {
-    let Server::Etcd(program) = &host.server else { return None };
+    let EtcdInstallation::Usable(program) = &host.etcd else { return None };
 
     // A cluster without a leader may need this member for its quorum. In that case etcd gets to
     // check the data itself, unless it is certain to crash.
-    if let Some(why) = server::check_skipped_version(program, &host.folder)
+    if let Some(why) = installation::check_skipped_version(program, &host.folder)
         && cluster_has_leader
     {
         return Some(why);
     }
-    old_entries::obstacle(&host.folder, program)
+    old_entries::reason_log_is_unreadable(&host.folder, program)
 }
 
 /// In a cluster with its own CA, the first host creates that CA. Any other host needs a
@@ -184,20 +187,20 @@ fn ensure_certificate_source(
     credentials: &Credentials,
 ) -> Result<(), TlsError> {
     if matches!(first_step, Start::CreateCluster | Start::CreateClusterAgain) {
-        credentials.found()
+        credentials.ensure_authority()
     } else if identity.is_member_without_tls() {
-        credentials.needs_token().map_err(|_| TlsError::PlainCluster)
+        credentials.require_certificate_or_token().map_err(|_| TlsError::PlainCluster)
     } else {
-        credentials.needs_token()
+        credentials.require_certificate_or_token()
     }
 }
 
 /// Claims the host name, so that the agent fails at once if the name is in use. If the store is too
 /// slow, a task claims the name later.
-async fn claim_name_early(agent: &Arc<Context>) -> Result<(), StartError> {
+async fn claim_name_early(context: &Arc<Context>) -> Result<(), StartError> {
     let attempt = async {
-        match steps::settle(agent).await {
-            Ok(()) => name_claim::claim(agent).await.map(Some),
+        match steps::confirm_cluster_identity(context).await {
+            Ok(()) => name_claim::claim(context).await.map(Some),
             Err(error @ StartError::ForeignCluster { .. }) => Err(ClaimError::Taken(error)),
             // The cluster may be so new that its records are not in the store yet.
             Err(_) => Ok(None),
@@ -205,7 +208,7 @@ async fn claim_name_early(agent: &Arc<Context>) -> Result<(), StartError> {
     };
     match timeout(NAME_CLAIM_TIMEOUT, attempt).await {
         Ok(Ok(claim)) => {
-            agent.signals.claim.send_replace(claim);
+            context.signals.claim.send_replace(claim);
             Ok(())
         }
         Ok(Err(ClaimError::Taken(error))) => Err(error),
@@ -214,8 +217,8 @@ async fn claim_name_early(agent: &Arc<Context>) -> Result<(), StartError> {
 }
 
 /// Writes the identity and the certificates to the state directory.
-fn save_state(agent: &Context) -> Result<(), StartError> {
-    agent.folder.keep()?;
-    let path = agent.folder.path().to_owned();
-    agent.tls.save().map_err(|source| StartError::Io { what: "cannot write to", path, source })
+fn save_state(context: &Context) -> Result<(), StartError> {
+    context.folder.keep()?;
+    let path = context.folder.path().to_owned();
+    context.tls.save().map_err(|source| StartError::Io { what: "cannot write to", path, source })
 }

@@ -1,8 +1,8 @@
 //! Turns a first step that must not run into an error, and explains suspicious seeds to the user.
 
-use super::contact::Contacted;
+use super::contact::Replies;
+use super::installation::EtcdInstallation;
 use super::local_host::LocalHost;
-use super::server::Server;
 use crate::StartError;
 use crate::address::{Addresses, Url};
 use crate::member_id::show_id;
@@ -46,22 +46,22 @@ pub(super) fn check_first_step(
     first_step: Start,
     host: &LocalHost,
     data: DataOwner,
-    contact: &Contacted,
+    replies: &Replies,
 ) -> Result<(), StartError> {
     let folder = host.folder.path().to_owned();
     match first_step {
-        Start::RefuseData => Err(StartError::ForeignData { folder }),
-        Start::RefuseLost => Err(StartError::DataGone { folder, found: data.found_instead() }),
-        Start::RefuseForeign => {
-            let (seed, theirs) = contact.stranger.clone().unwrap_or_default();
-            let ours = contact.ours.map(show_id).unwrap_or_default();
+        Start::RefuseUnknownData => Err(StartError::ForeignData { folder }),
+        Start::RefuseLostData => Err(StartError::DataGone { folder, found: data.found_instead() }),
+        Start::RefuseForeignCluster => {
+            let (seed, theirs) = replies.foreign_cluster.clone().unwrap_or_default();
+            let ours = replies.own_cluster_id.map(show_id).unwrap_or_default();
             Err(StartError::ForeignCluster { seed, theirs: show_id(theirs), ours })
         }
         Start::RefuseNoSeeds => Err(StartError::NoSeeds),
         Start::RefuseNoEtcd => {
-            let why = match &host.server {
-                Server::Nowhere(why) | Server::Unfit(why) => why.clone(),
-                Server::Etcd(_) | Server::Never => String::new(),
+            let why = match &host.etcd {
+                EtcdInstallation::Missing(why) | EtcdInstallation::Unsuitable(why) => why.clone(),
+                EtcdInstallation::Usable(_) | EtcdInstallation::Forbidden => String::new(),
             };
             Err(StartError::NoEtcd { why })
         }
@@ -72,13 +72,13 @@ pub(super) fn check_first_step(
 /// Returns a notice for the status if only a seed in another cluster has answered. A member starts
 /// anyway, because its own cluster may merely be down.
 pub(super) fn foreign_seed_notice(
-    contact: &Contacted,
+    replies: &Replies,
     addresses: &Addresses,
     data: DataOwner,
 ) -> Option<String> {
-    let (url, _) = contact.stranger.as_ref()?;
+    let (url, _) = replies.foreign_cluster.as_ref()?;
     let is_seed = addresses.seeds.iter().any(|seed| seed.text == *url);
-    if contact.answer != Contact::Foreign || !is_seed {
+    if replies.summary != Contact::Foreign || !is_seed {
         return None;
     }
 

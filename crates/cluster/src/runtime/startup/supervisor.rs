@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::{mpsc, watch};
 
+use super::blocker::Blocker;
 use super::contact;
-use super::delay::Delay;
 use crate::etcd_store::EtcdStore;
 use crate::runtime::etcd::{old_entries, snapshots};
 use crate::runtime::tasks::Tasks;
@@ -34,12 +34,12 @@ struct TaskGroups {
     background: Tasks,
 }
 
-/// Runs the cluster tasks in the background. `first_step` waits until the problem in `delay` is
+/// Runs the cluster tasks in the background. `first_step` waits until the problem in `blocker` is
 /// solved.
 pub(super) fn spawn(
     agent: Arc<Context>,
     first_step: Start,
-    delay: Option<Delay>,
+    blocker: Option<Blocker>,
     orders: mpsc::Receiver<AgentOrder>,
 ) -> ClusterHandle {
     let (stop, stop_requests) = watch::channel(None);
@@ -52,7 +52,7 @@ pub(super) fn spawn(
         name_claim: agent.signals.claim.subscribe(),
         orders,
         stop,
-        task: task::spawn(supervise(agent, first_step, delay, stop_requests)),
+        task: task::spawn(supervise(agent, first_step, blocker, stop_requests)),
     }
 }
 
@@ -60,11 +60,11 @@ pub(super) fn spawn(
 async fn supervise(
     agent: Arc<Context>,
     first_step: Start,
-    delay: Option<Delay>,
+    blocker: Option<Blocker>,
     mut stop_requests: watch::Receiver<Option<StopMode>>,
 ) {
     let began = Instant::now();
-    let mut tasks = start_tasks(&agent, first_step, delay);
+    let mut tasks = start_tasks(&agent, first_step, blocker);
     let failure = tokio::select! {
         _ = stop_requests.wait_for(Option::is_some) => None,
         failure = tasks.background.lost() => Some(failure),
@@ -88,7 +88,7 @@ async fn supervise(
     tasks.background.end().await;
 }
 
-fn start_tasks(agent: &Arc<Context>, first_step: Start, delay: Option<Delay>) -> TaskGroups {
+fn start_tasks(agent: &Arc<Context>, first_step: Start, blocker: Option<Blocker>) -> TaskGroups {
     let mut tasks = TaskGroups::default();
     tasks.background.start("cluster-status", status::run(Arc::clone(agent)));
     tasks.background.start("store-access", first_use::run(Arc::clone(agent)));
@@ -112,8 +112,8 @@ fn start_tasks(agent: &Arc<Context>, first_step: Start, delay: Option<Delay>) ->
 
     let agent = Arc::clone(agent);
     tasks.membership.start("membership", async move {
-        if let Some(delay) = delay {
-            delay.wait(&agent).await;
+        if let Some(blocker) = blocker {
+            blocker.wait(&agent).await;
         }
         membership::run(&agent, first_step).await;
     });

@@ -78,7 +78,7 @@ async fn take_again(agent: &Context) {
 async fn enter(agent: &Context) {
     let Some(key) = agent.tls.key_digest() else { return };
     let mut backoff = Backoff::brief();
-    while agent.tls.holds_key()
+    while agent.tls.holds_ca_key()
         && let Err(Denied::Unable(why)) = grant::enter(agent, &agent.tls.host, &key, None).await
     {
         tracing::debug!(why, "cannot register this host's certificate in the store yet");

@@ -28,7 +28,7 @@ impl Credentials {
         if !self.by_authority() || self.material.borrow().is_some() || seeds.is_empty() {
             return Ok(());
         }
-        self.needs_token()?;
+        self.require_certificate_or_token()?;
         match self.join(seeds).await {
             Err(Failed::Refused(why)) => Err(why),
             Ok(()) | Err(Failed::Silent(_)) => Ok(()),

@@ -165,7 +165,7 @@ impl Credentials {
     }
 
     /// Whether this host has the CA's key.
-    pub(super) fn holds_key(&self) -> bool {
+    pub(super) fn holds_ca_key(&self) -> bool {
         self.key().is_some() && self.material().is_some()
     }
 

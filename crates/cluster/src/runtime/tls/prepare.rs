@@ -248,7 +248,7 @@ fn issued(
 
 /// The first member creates the CA and issues a certificate to itself.
 impl Credentials {
-    pub(in crate::runtime) fn found(&self) -> Result<(), TlsError> {
+    pub(in crate::runtime) fn ensure_authority(&self) -> Result<(), TlsError> {
         let Some(asking) = &self.asking else { return Ok(()) };
         if let Some(material) = self.material() {
             // A host archives the CA's key when it stops being an etcd member. If this host has an
@@ -276,7 +276,7 @@ impl Credentials {
     }
 
     /// Fails if this host needs a certificate but has no join token to request one.
-    pub(in crate::runtime) fn needs_token(&self) -> Result<(), TlsError> {
+    pub(in crate::runtime) fn require_certificate_or_token(&self) -> Result<(), TlsError> {
         let asks = self.asking.as_ref().is_some_and(|asking| asking.token.is_none());
         match asks && self.material.borrow().is_none() {
             true => Err(TlsError::NoCertificate),

@@ -192,7 +192,8 @@ pub(super) async fn learn_members(agent: &Arc<Context>) {
         return;
     }
     let wake = Arc::new(Notify::new());
-    let watch = |keys| topology::rouse(Arc::clone(&agent.store), keys, Arc::clone(&wake));
+    let watch =
+        |keys| topology::notify_on_change(Arc::clone(&agent.store), keys, Arc::clone(&wake));
     let (members, hosts) = (watch(keys::members()), watch(PerHost::Host.all()));
     let learnt = async {
         while !agent.folder.identity().members_only {

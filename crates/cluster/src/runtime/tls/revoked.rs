@@ -65,7 +65,8 @@ pub(in crate::runtime) fn forget_revocations(state: &Path) -> io::Result<()> {
 pub(super) async fn follow(agent: &Arc<Context>) {
     let wake = Arc::new(Notify::new());
     let prefix = keys::revocations();
-    let watched = topology::rouse(Arc::clone(&agent.store), prefix.clone(), Arc::clone(&wake));
+    let watched =
+        topology::notify_on_change(Arc::clone(&agent.store), prefix.clone(), Arc::clone(&wake));
     let written = async {
         // A list from an earlier run can have entries that a restored store lacks.
         let mut before = None;

@@ -24,7 +24,8 @@ use quorate_base::store::{Op, Store, Txn};
 /// returned future runs until it is dropped.
 pub(super) async fn follow(agent: &Arc<Context>) {
     let wake = Arc::new(Notify::new());
-    let watched = topology::rouse(Arc::clone(&agent.store), succession::key(), Arc::clone(&wake));
+    let watched =
+        topology::notify_on_change(Arc::clone(&agent.store), succession::key(), Arc::clone(&wake));
     let followed = async {
         loop {
             wake.notified().await;

@@ -96,10 +96,10 @@ pub(super) async fn read(agent: &Context, own: MemberStatus, records: Records) -
     if cluster != own.cluster {
         return None;
     }
-    let mut seen = Topology { own, records, members };
+    let mut seen = Topology { local_member: own, records, members };
     let asked = seen.members.iter().map(|member| async {
-        if member.id == seen.own.member {
-            return Some(seen.own.clone());
+        if member.id == seen.local_member.member {
+            return Some(seen.local_member.clone());
         }
         agent.rpc.probe(&seen.url_of(member)?).await
     });
@@ -109,7 +109,7 @@ pub(super) async fn read(agent: &Context, own: MemberStatus, records: Records) -
 }
 
 /// Wakes a task whenever a key below `prefix` changes, and when the watch ends.
-pub(super) async fn rouse(store: Arc<EtcdStore>, prefix: String, wake: Arc<Notify>) {
+pub(super) async fn notify_on_change(store: Arc<EtcdStore>, prefix: String, wake: Arc<Notify>) {
     let (mut failed, mut backoff) = (false, Backoff::default());
     loop {
         // After a failed watch, read the prefix to check that the store still accepts this host. If

@@ -173,7 +173,7 @@ pub(in crate::runtime) async fn news(agent: Arc<Context>) {
     let mut sight = agent.signals.next_probe.subscribe();
     drop(sight.wait_for(|sight| *sight != NextLook::None).await);
     let (store, news) = (Arc::clone(&agent.store), Arc::clone(&agent.signals.cluster_changed));
-    super::rouse(store, keys::decision(), news).await;
+    super::notify_on_change(store, keys::decision(), news).await;
 }
 
 /// Refreshes an outdated status before a request is answered. If the probe takes too long, the

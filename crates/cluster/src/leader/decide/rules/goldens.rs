@@ -3,7 +3,7 @@
 
 use super::super::{
     Action, DecisionInput, Learner, RemovalReason, SpareHost, UnusableReason, Voter, decide,
-    summed_up,
+    summarize_reasons,
 };
 use crate::etcd::flags::Version;
 use crate::records::keys::ChangeKind;
@@ -332,11 +332,14 @@ fn hosts_with_the_same_reason_share_a_line() {
         let waits = (1..=hosts).map(|n| (format!("h{n}"), "waits".to_owned()));
         std::iter::once(("h0".into(), "is dead".into())).chain(waits).collect()
     };
-    assert_eq!(summed_up(&[]), Vec::<String>::new());
-    assert_eq!(summed_up(&held(1)), ["h0 is dead", "h1 waits"]);
-    assert_eq!(summed_up(&held(3)), ["h0 is dead", "h1 waits; the same applies to h2 and h3"]);
+    assert_eq!(summarize_reasons(&[]), Vec::<String>::new());
+    assert_eq!(summarize_reasons(&held(1)), ["h0 is dead", "h1 waits"]);
     assert_eq!(
-        summed_up(&held(199)),
+        summarize_reasons(&held(3)),
+        ["h0 is dead", "h1 waits; the same applies to h2 and h3"]
+    );
+    assert_eq!(
+        summarize_reasons(&held(199)),
         ["h0 is dead", "h1 waits; the same applies to h2, h3 and 196 more"]
     );
 }

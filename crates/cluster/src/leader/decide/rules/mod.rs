@@ -7,51 +7,60 @@ use super::{Action, DecisionInput, Learner, RemovalReason, Voter};
 use crate::quorum::Votes;
 
 /// Tries the rules in order, and returns the first change that a rule selects.
-pub(super) fn next(seen: &DecisionInput) -> Option<Action> {
-    if seen.ticket.is_some() || seen.leader == 0 || !seen.has_quorum() {
+pub(super) fn next(cluster: &DecisionInput) -> Option<Action> {
+    if cluster.ticket.is_some() || cluster.leader == 0 || !cluster.has_quorum() {
         return None;
     }
-    let rules: [fn(&DecisionInput) -> Option<Action>; 7] =
-        [lost_learner, stranger, leaving, dead, shrink, grow, standby];
-    rules.iter().find_map(|rule| rule(seen))
+    let rules: [fn(&DecisionInput) -> Option<Action>; 7] = [
+        remove_failed_learner,
+        remove_manually_added_voter,
+        remove_leaving_voter,
+        replace_dead_voter,
+        remove_surplus_voter,
+        add_missing_voter,
+        adjust_standby_learner,
+    ];
+    rules.iter().find_map(|rule| rule(cluster))
 }
 
 /// Rule 1: remove a learner that cannot become a voter. This is always safe, since it has no vote.
-fn lost_learner(seen: &DecisionInput) -> Option<Action> {
-    seen.learners
+fn remove_failed_learner(cluster: &DecisionInput) -> Option<Action> {
+    cluster
+        .learners
         .iter()
         .find_map(|learner| Some(Action::Remove { id: learner.id, why: learner.lost?.why() }))
 }
 
 /// Rule 1, second part: remove a voter that was added manually. Such a voter counts towards the
 /// quorum, but no agent runs it.
-fn stranger(seen: &DecisionInput) -> Option<Action> {
-    let foreign = seen.voters.iter().find(|voter| voter.stranger && seen.can_remove(voter))?;
-    take_out(seen, foreign, "it was not added by quorate")
+fn remove_manually_added_voter(cluster: &DecisionInput) -> Option<Action> {
+    let foreign =
+        cluster.voters.iter().find(|voter| voter.stranger && cluster.can_remove(voter))?;
+    remove_or_move_leader(cluster, foreign, "it was not added by quorate")
 }
 
 /// Rule 2: remove voters that have asked to leave. If fewer than [`DecisionInput::target`] voters
 /// would remain, promote a ready learner before the removal.
-fn leaving(seen: &DecisionInput) -> Option<Action> {
-    let mut leavers: Vec<&Voter> = seen.voters.iter().filter(|voter| voter.leaving).collect();
+fn remove_leaving_voter(cluster: &DecisionInput) -> Option<Action> {
+    let mut leavers: Vec<&Voter> = cluster.voters.iter().filter(|voter| voter.leaving).collect();
     if leavers.is_empty() {
         return None;
     }
     // Voters that are down are removed first: they do not help the quorum, and may block other
     // removals. The leader is removed last. This way, the leadership moves only once, and never to
     // a host that is also leaving.
-    leavers.sort_by_key(|voter| (voter.up, voter.id == seen.leader, voter.id));
-    if seen.voters.len() <= seen.target()
-        && let Some(promote) = promote_if_possible(seen)
+    leavers.sort_by_key(|voter| (voter.up, voter.id == cluster.leader, voter.id));
+    if cluster.voters.len() <= cluster.target()
+        && let Some(promote) = promote_if_possible(cluster)
     {
         return Some(promote);
     }
-    if let Some(voter) = leavers.into_iter().find(|voter| seen.can_remove(voter)) {
+    if let Some(voter) = leavers.into_iter().find(|voter| cluster.can_remove(voter)) {
         let lost = "it has lost or discarded its etcd data";
         let why = if voter.data_lost { lost } else { RemovalReason::Leaving.why() };
-        return take_out(seen, voter, why);
+        return remove_or_move_leader(cluster, voter, why);
     }
-    if seen.learners.is_empty() { add(seen) } else { promote_if_possible(seen) }
+    if cluster.learners.is_empty() { add_best_spare(cluster) } else { promote_if_possible(cluster) }
 }
 
 /// Rule 3: replace a dead voter. The dead voter is normally removed before its replacement gets a
@@ -62,12 +71,12 @@ fn leaving(seen: &DecisionInput) -> Option<Action> {
 /// tolerance is higher than the current one. For example, a cluster with three live voters and a
 /// dead one has a quorum of three, and tolerates no failure. Without the dead voter, the quorum is
 /// two, and one voter may fail.
-fn dead(seen: &DecisionInput) -> Option<Action> {
-    let voter = seen.voters.iter().filter(|voter| voter.dead).min_by_key(|voter| voter.id)?;
-    let votes = seen.votes();
+fn replace_dead_voter(cluster: &DecisionInput) -> Option<Action> {
+    let voter = cluster.voters.iter().filter(|voter| voter.dead).min_by_key(|voter| voter.id)?;
+    let votes = cluster.votes();
     let tolerance = votes.tolerance();
-    let can_remove = seen.can_remove(voter);
-    if ready_learner(seen).is_some() {
+    let can_remove = cluster.can_remove(voter);
+    if ready_learner(cluster).is_some() {
         if can_remove {
             return Some(Action::Remove {
                 id: voter.id,
@@ -79,20 +88,24 @@ fn dead(seen: &DecisionInput) -> Option<Action> {
         // failure tolerance. A cluster at its minimum size needs an extra voter before the dead
         // voter can be removed. In such a cluster, promote the learner even if the tolerance stays
         // the same.
-        let at_floor = votes.voters <= seen.min_voters() && after >= tolerance;
-        return if after > tolerance || at_floor { promote_if_possible(seen) } else { None };
+        let at_floor = votes.voters <= cluster.min_voters() && after >= tolerance;
+        return if after > tolerance || at_floor { promote_if_possible(cluster) } else { None };
     }
-    let spare = seen.usable_spares().next().is_some();
-    if seen.learners.is_empty() && spare {
+    let spare = cluster.usable_spares().next().is_some();
+    if cluster.learners.is_empty() && spare {
         // With `--etcd-strict`, etcd rejects new members while a voter is down. So remove the dead
         // voter first.
-        let first = seen.strict && can_remove;
+        let first = cluster.strict && can_remove;
         let why = "it is dead, and a spare can replace it";
-        return if first { Some(Action::Remove { id: voter.id, why }) } else { add(seen) };
+        return if first {
+            Some(Action::Remove { id: voter.id, why })
+        } else {
+            add_best_spare(cluster)
+        };
     }
-    let dead_voters = seen.voters.iter().filter(|voter| voter.dead).count();
+    let dead_voters = cluster.voters.iter().filter(|voter| voter.dead).count();
     let safer = Votes { voters: votes.voters - dead_voters, ..votes }.tolerance() > tolerance;
-    let alone = seen.learners.is_empty() && safer && can_remove;
+    let alone = cluster.learners.is_empty() && safer && can_remove;
     alone.then_some(Action::Remove {
         id: voter.id,
         why: "it is dead, and dead voters make a quorum harder to reach",
@@ -100,22 +113,29 @@ fn dead(seen: &DecisionInput) -> Option<Action> {
 }
 
 /// Rule 4: remove surplus voters. The leader is the last choice for removal.
-fn shrink(seen: &DecisionInput) -> Option<Action> {
-    if !seen.has_surplus_voters() {
+fn remove_surplus_voter(cluster: &DecisionInput) -> Option<Action> {
+    if !cluster.has_surplus_voters() {
         return None;
     }
-    let victim = victims(seen).into_iter().find(|voter| seen.can_remove(voter))?;
-    take_out(seen, victim, "the cluster has too many voters")
+    let victim =
+        voters_in_removal_order(cluster).into_iter().find(|voter| cluster.can_remove(voter))?;
+    remove_or_move_leader(cluster, victim, "the cluster has too many voters")
 }
 
 /// Returns all voters in the order in which they should be removed. Voters that are down come
 /// first, and the leader comes last. Among the rest, a voter comes earlier if it shares its zone
 /// with another member. In a tie, the newest voter comes first.
-pub(super) fn victims(seen: &DecisionInput) -> Vec<&Voter> {
-    let mut order: Vec<&Voter> = seen.voters.iter().collect();
+pub(super) fn voters_in_removal_order(cluster: &DecisionInput) -> Vec<&Voter> {
+    let mut order: Vec<&Voter> = cluster.voters.iter().collect();
     order.sort_by_key(|voter| {
-        let alone = seen.members_in_zone(voter.zone.as_ref()) < 2;
-        (voter.up, !voter.dead, voter.id == seen.leader, alone, Reverse((voter.joined, voter.id)))
+        let alone = cluster.members_in_zone(voter.zone.as_ref()) < 2;
+        (
+            voter.up,
+            !voter.dead,
+            voter.id == cluster.leader,
+            alone,
+            Reverse((voter.joined, voter.id)),
+        )
     });
     order
 }
@@ -123,12 +143,12 @@ pub(super) fn victims(seen: &DecisionInput) -> Vec<&Voter> {
 /// Rule 5: add voters if more are desired and there are hosts for them. A host first becomes a
 /// learner, then a voter. Unless even sizes are allowed, the cluster aims for an odd number of
 /// voters. So it adds a fourth voter, for example, only if a fifth host is available too.
-fn grow(seen: &DecisionInput) -> Option<Action> {
-    if seen.voters.len() >= seen.target() {
+fn add_missing_voter(cluster: &DecisionInput) -> Option<Action> {
+    if cluster.voters.len() >= cluster.target() {
         return None;
     }
-    let Some(learner) = seen.learners.first() else { return add(seen) };
-    if learner.stable { promote_if_possible(seen) } else { None }
+    let Some(learner) = cluster.learners.first() else { return add_best_spare(cluster) };
+    if learner.stable { promote_if_possible(cluster) } else { None }
 }
 
 /// Rule 6: add or remove a standby learner, which copies the data but is not about to become a
@@ -139,55 +159,61 @@ fn grow(seen: &DecisionInput) -> Option<Action> {
 ///   copy of the data, but no vote.
 /// - Remove the learner once the cluster has reached its desired size. The learner's host becomes a
 ///   spare again. But keep the learner if it is needed to replace a dead or leaving voter.
-fn standby(seen: &DecisionInput) -> Option<Action> {
-    let voters = seen.voters.len();
-    if voters >= usize::from(seen.desired) {
-        let replaces = seen.voters.iter().any(|voter| voter.dead || voter.leaving);
+fn adjust_standby_learner(cluster: &DecisionInput) -> Option<Action> {
+    let voters = cluster.voters.len();
+    if voters >= usize::from(cluster.desired) {
+        let replaces = cluster.voters.iter().any(|voter| voter.dead || voter.leaving);
         if replaces {
             return None;
         }
-        let learner = seen.learners.first()?;
+        let learner = cluster.learners.first()?;
         return Some(Action::Remove {
             id: learner.id,
             why: "it is a learner, and the cluster already has enough voters",
         });
     }
-    if voters == 1 && seen.learners.is_empty() { add(seen) } else { None }
+    if voters == 1 && cluster.learners.is_empty() { add_best_spare(cluster) } else { None }
 }
 
 /// Removes a voter. If the voter is the leader, the leadership is moved first.
-fn take_out(seen: &DecisionInput, voter: &Voter, why: &'static str) -> Option<Action> {
-    if voter.id != seen.leader {
+fn remove_or_move_leader(
+    cluster: &DecisionInput,
+    voter: &Voter,
+    why: &'static str,
+) -> Option<Action> {
+    if voter.id != cluster.leader {
         return Some(Action::Remove { id: voter.id, why });
     }
-    seen.voters
+    cluster
+        .voters
         .iter()
         .filter(|other| other.up && other.id != voter.id)
         .max_by_key(|other| (!other.leaving && !other.stranger, other.index, other.id))
         .map(|to| Action::MoveLeader { to: to.id })
 }
 
-/// Returns a ready learner. [`lost_learner`] runs first, and has already removed all learners that
-/// cannot become voters.
-fn ready_learner(seen: &DecisionInput) -> Option<&Learner> {
-    seen.learners.iter().find(|learner| learner.ready)
+/// Returns a ready learner. [`remove_failed_learner`] runs first, and has already removed all
+/// learners that cannot become voters.
+fn ready_learner(cluster: &DecisionInput) -> Option<&Learner> {
+    cluster.learners.iter().find(|learner| learner.ready)
 }
 
-fn promote_if_possible(seen: &DecisionInput) -> Option<Action> {
-    let learner = ready_learner(seen)?;
-    seen.can_promote().then_some(Action::Promote { id: learner.id })
+fn promote_if_possible(cluster: &DecisionInput) -> Option<Action> {
+    let learner = ready_learner(cluster)?;
+    cluster.can_promote().then_some(Action::Promote { id: learner.id })
 }
 
 /// Adds a spare host as a learner. Picks a spare from the zone with the fewest members. In a tie,
 /// picks the spare with the fewest failed joins, and then the one that has waited longest.
-fn add(seen: &DecisionInput) -> Option<Action> {
-    if seen.strict && seen.voters_up() < seen.voters.len() {
+fn add_best_spare(cluster: &DecisionInput) -> Option<Action> {
+    if cluster.strict && cluster.voters_up() < cluster.voters.len() {
         // With `--etcd-strict`, etcd would reject the new member.
         return None;
     }
-    seen.usable_spares()
+    cluster
+        .usable_spares()
         .min_by_key(|spare| {
-            (seen.members_in_zone(spare.zone.as_ref()), spare.fails, spare.since, &spare.host)
+            (cluster.members_in_zone(spare.zone.as_ref()), spare.fails, spare.since, &spare.host)
         })
         .map(|spare| Action::AddLearner { host: spare.host.clone() })
 }

@@ -12,7 +12,7 @@ use crate::{Role, StartError};
 const AGAIN: Duration = Duration::from_secs(1);
 
 /// A problem that the agent found when it started.
-pub(super) enum Delay {
+pub(super) enum Blocker {
     /// One of this host's names does not resolve, or one of its addresses is not configured. Both
     /// are common while a machine boots.
     Network(Box<ListenUrls>),
@@ -20,7 +20,7 @@ pub(super) enum Delay {
     Disk,
 }
 
-impl Delay {
+impl Blocker {
     /// Reports the problem as the reason for this host's role, and returns when the host may run
     /// etcd.
     pub(super) async fn wait(self, agent: &Context) {
@@ -36,7 +36,7 @@ impl Delay {
             });
             tokio::time::sleep(AGAIN).await;
         }
-        if let Delay::Network(_) = self {
+        if let Blocker::Network(_) = self {
             // The addresses decide which seeds are other hosts, and go into the certificate. So
             // all startup checks have to run again.
             tracing::info!("this host's addresses are usable now");
@@ -48,8 +48,8 @@ impl Delay {
 
     async fn check(&self, agent: &Context) -> Result<(), StartError> {
         match self {
-            Delay::Network(urls) => ports::are_free(&urls.resolve().await?.0).await,
-            Delay::Disk => super::save_state(agent),
+            Blocker::Network(urls) => ports::are_free(&urls.resolve().await?.0).await,
+            Blocker::Disk => super::save_state(agent),
         }
     }
 }

@@ -1,43 +1,49 @@
 //! Finds out whether this host can run etcd.
 
+use crate::StartError;
 use crate::etcd::flags::Version;
 use crate::runtime::Config;
 use crate::runtime::etcd::process::{self, Found, Program};
 use crate::runtime::state_folder::StateFolder;
-use crate::{StartError, startup};
+use crate::startup::EtcdAvailability;
 
 /// Whether this host can run etcd.
-pub(super) enum Server {
+pub(super) enum EtcdInstallation {
     /// The host can run this etcd program.
-    Etcd(Program),
+    Usable(Program),
     /// `--no-server` forbids running etcd.
-    Never,
+    Forbidden,
     /// The host has no usable etcd program. The string says why.
-    Nowhere(String),
+    Missing(String),
     /// The installed etcd is too new for this host's data, or too old for its cluster. The string
     /// says what to do.
-    Unfit(String),
+    Unsuitable(String),
 }
 
-impl Server {
+impl EtcdInstallation {
     /// Finds the etcd program and checks its version, at the lowest CPU priority unless
     /// `is_urgent`. Fails if the user specified a program that is missing or too old.
-    pub(super) async fn find(config: &Config, is_urgent: bool) -> Result<Server, StartError> {
+    pub(super) async fn find(
+        config: &Config,
+        is_urgent: bool,
+    ) -> Result<EtcdInstallation, StartError> {
         if config.flags.no_server {
-            return Ok(Server::Never);
+            return Ok(EtcdInstallation::Forbidden);
         }
         match process::find(config.etcd_path.as_deref(), is_urgent).await? {
-            Found::Program(program) => Ok(Server::Etcd(program)),
-            Found::Nothing(why) => Ok(Server::Nowhere(why)),
+            Found::Program(program) => Ok(EtcdInstallation::Usable(program)),
+            Found::Nothing(why) => Ok(EtcdInstallation::Missing(why)),
         }
     }
 
-    /// Converts this value to the input of [`startup::decide`].
-    pub(super) fn kind(&self) -> startup::Server {
+    /// Converts this value to the input of [`crate::startup::decide`].
+    pub(super) fn availability(&self) -> EtcdAvailability {
         match self {
-            Server::Etcd(_) => startup::Server::Etcd,
-            Server::Never => startup::Server::Never,
-            Server::Nowhere(_) | Server::Unfit(_) => startup::Server::Nowhere,
+            EtcdInstallation::Usable(_) => EtcdAvailability::Usable,
+            EtcdInstallation::Forbidden => EtcdAvailability::Forbidden,
+            EtcdInstallation::Missing(_) | EtcdInstallation::Unsuitable(_) => {
+                EtcdAvailability::Missing
+            }
         }
     }
 }
