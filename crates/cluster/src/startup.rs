@@ -37,6 +37,7 @@ pub fn decide(facts: StartFacts) -> Start {
     }
 }
 
+/// The decision table, by phase. [`decide`] corrects its result for a host that cannot run etcd.
 fn decide_as_if_etcd_can_run(facts: StartFacts) -> Start {
     use Contact::{Answers, Foreign, Silent};
 
@@ -44,13 +45,17 @@ fn decide_as_if_etcd_can_run(facts: StartFacts) -> Start {
     let has_own_data = facts.data == DataOwner::Ours;
 
     match facts.phase {
+        // This host is not a member: it is new, or it was a client or a spare.
         Phase::None if facts.data != DataOwner::None => Start::RefuseUnknownData,
         Phase::None if facts.contact == Foreign => Start::RefuseForeignCluster,
         Phase::None if facts.has_seeds || facts.knows_cluster => Start::FindCluster,
         Phase::None => Start::CreateCluster,
 
+        // The agent stopped while it was creating a cluster.
         Phase::Bootstrapping => Start::CreateClusterAgain,
 
+        // In the remaining phases this host has a member, and `Listed` says whether the cluster's
+        // member list still contains that member.
         Phase::Joining => match facts.contact {
             Answers(Listed::Yes) if facts.data == DataOwner::Foreign => Start::ArchiveData,
             // A new member needs no data yet, because it copies the data from the leader.

@@ -81,12 +81,12 @@ pub fn next(end: EtcdExit) -> AfterExit {
 
 /// Counts consecutive exits that have the same reason.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Streak {
+pub struct ExitStreak {
     last: Option<Cause>,
     times: u32,
 }
 
-impl Streak {
+impl ExitStreak {
     /// Counts an exit, and returns the number of consecutive exits with this cause. The count
     /// restarts if etcd was `healthy` before this exit.
     pub fn count(&mut self, cause: Cause, healthy: bool) -> u32 {
@@ -186,7 +186,7 @@ mod tests {
 
     #[test]
     fn another_kind_of_end_or_a_healthy_life_begins_a_new_row() {
-        let mut streak = Streak::default();
+        let mut streak = ExitStreak::default();
         let port = Cause::Logged(Class::Port);
         let row = [(port, false), (port, false), (Cause::Unknown, false), (port, false)];
         assert_eq!(row.map(|(cause, healthy)| streak.count(cause, healthy)), [1, 2, 1, 1]);

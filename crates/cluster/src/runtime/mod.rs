@@ -277,7 +277,7 @@ struct Signals {
     /// The IDs of this host's etcd; `None` unless that etcd serves clients.
     serving: watch::Sender<Option<Serving>>,
     /// This host was removed: the other voters have a quorum and no longer list it.
-    unlisted: Notify,
+    was_removed: Notify,
     /// The cluster may have changed, so the members must be probed again.
     cluster_changed: Arc<Notify>,
     /// This host's details have changed, so the agent must write the store key `host/NAME` again.
@@ -298,7 +298,7 @@ impl Signals {
             claim_attempted: watch::Sender::new(false),
             store_ready: watch::Sender::new(false),
             serving: watch::Sender::new(None),
-            unlisted: Notify::new(),
+            was_removed: Notify::new(),
             cluster_changed: Arc::default(),
             reclaim: Notify::new(),
             status_requested: Notify::new(),

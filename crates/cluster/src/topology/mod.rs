@@ -1,8 +1,8 @@
 //! The cluster at one moment: its records in the store, its members, and the status of each member.
 //!
-//! The runtime reads a [`Topology`] at the start of each round of the controller.
-//! [`crate::leader::clocks`] then adds durations, such as how long a member has been down, and
-//! turns it into the input of a membership decision.
+//! The *controller*, the agent that changes the membership, reads a [`Topology`] before each
+//! decision. [`crate::leader::clocks`] then adds durations, such as how long a member has been
+//! down, and turns it into the input of a membership decision.
 //!
 //! etcd knows only *members*, which have IDs, while quorate's records are about *hosts*, which have
 //! names. The methods here connect the two, and find the records that no longer match the members.
@@ -102,6 +102,7 @@ impl Topology {
 
         let Some(member) = self.member(id) else { return String::new() };
         if !member.name.is_empty() {
+            // A member's name has the form `HOST-ID`.
             return flags::host_of(&member.name).to_owned();
         }
 
@@ -137,7 +138,8 @@ impl Topology {
         has_expected_ids && has_same_leader && is_caught_up
     }
 
-    /// Whether the store has a leave request for this member.
+    /// Whether the store has a *leave request* for this member: a request to remove it from the
+    /// cluster.
     pub fn has_leave_request(&self, member: u64) -> bool {
         self.records.leaves.values().any(|request| request.record.member == member)
     }
@@ -182,7 +184,8 @@ impl Topology {
                 continue;
             }
 
-            // The agent's key belongs to the member only if both use the same state directory.
+            // The agent's key belongs to the member only if both use the same state directory. That
+            // directory's instance ID is part of the member's name.
             let host = flags::host_of(&member.name);
             if let Some(agent) = self.agent(host)
                 && member.name == flags::name_of(host, &agent.instance)
@@ -194,8 +197,9 @@ impl Topology {
         missing
     }
 
-    /// Whether the store has the public key of every member. An agent provides its key only if it
-    /// uses member certificates, so etcd can then require those without locking a member out.
+    /// Whether the store has the public key of every member. Only agents that use member
+    /// certificates provide a key. So if all keys are there, etcd can require such certificates
+    /// without locking a member out.
     pub fn has_all_member_records(&self) -> bool {
         self.members.iter().all(|member| self.records.members_with_key.contains(&member.id))
     }
@@ -221,6 +225,7 @@ impl Topology {
                 stale_keys.push(PerHost::Leave.of(host));
             }
         }
+        // An away record announces a planned absence, which matters only for a member's host.
         for host in self.records.away.keys() {
             if !member_hosts.contains(host) {
                 stale_keys.push(PerHost::Away.of(host));

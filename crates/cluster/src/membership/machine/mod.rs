@@ -7,10 +7,10 @@
 //! Seeking → Offering → Offered → SavingNomination → Spawning → Starting → SavingIds → Serving
 //! ```
 //!
-//! With its *offer* to run etcd, the host becomes a *spare*. It stays one until the controller
-//! sends a *nomination*, the request to start etcd. The first host of a cluster begins with
-//! `CreatingCluster` instead, and a member that restarts with `UpdatingUrls`. Both continue at
-//! `Spawning`.
+//! With its *offer* to run etcd, the host becomes a *spare*. It stays one until the *controller*,
+//! the agent that manages the membership, sends a *nomination*, the request to start etcd. The
+//! first host of a cluster begins with `CreatingCluster` instead, and a member that restarts with
+//! `UpdatingUrls`. Both continue at `Spawning`.
 //!
 //! The *stage* lives only in memory, while the coarser *phase* is saved in the state directory.
 //! [`etcd_end`] has the transitions that follow a probe or an exit of etcd.
@@ -22,7 +22,7 @@ use std::mem::discriminant;
 use std::time::Duration;
 
 use self::stage::{AfterKill, Stage};
-use super::after_exit::Streak;
+use super::after_exit::ExitStreak;
 use super::{Command, Event, Nomination, ProbeTiming, Wording};
 use crate::etcd::flags::Mode;
 use crate::records::keys::DISK_LOST;
@@ -38,7 +38,7 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// entries, its log lists no voters after a restart.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long the agent tries to correct this host's URLs in the member list before it starts etcd.
-const READDRESS_TIMEOUT: Duration = Duration::from_secs(2);
+const URL_UPDATE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The pause before etcd restarts. It doubles with each restart, up to [`MAX_RESTART_PAUSE`].
 pub(super) const FIRST_RESTART_PAUSE: Duration = Duration::from_millis(200);
@@ -58,7 +58,7 @@ pub(super) const FAILED: &str = "failed";
 // Messages for the log and the status.
 const NO_LEADER_IN_TIME: &str = "this host's etcd did not find a leader in time";
 const JOIN_CANCELLED: &str = "the cluster cancelled the join";
-const STAYS_OUT: &str = "this host was removed from the cluster, and its old data is in archive/. \
+const NO_REJOIN: &str = "this host was removed from the cluster, and its old data is in archive/. \
     To rejoin as a new member, start the agent without `--no-rejoin`.";
 
 /// The state machine that makes this host a member of the etcd cluster and keeps its etcd running.
@@ -84,7 +84,7 @@ pub struct Membership {
     /// How many times in a row the host had to discard its etcd member and start over.
     failed_joins: u32,
     /// How many times in a row etcd exited for the same reason.
-    exit_streak: Streak,
+    exit_streak: ExitStreak,
     /// The pause before the next restart of etcd.
     restart_pause: Duration,
     /// When etcd was last started.
@@ -104,7 +104,7 @@ impl Membership {
             retry_at: None,
             last_nomination: None,
             failed_joins: 0,
-            exit_streak: Streak::default(),
+            exit_streak: ExitStreak::default(),
             restart_pause: FIRST_RESTART_PAUSE,
             spawned_at: Duration::ZERO,
         }
@@ -116,10 +116,13 @@ impl Membership {
         let commands = match event {
             Event::Begin { start, phase, member } => self.on_begin(start, phase, member, now),
             Event::Done => self.on_command_done(now),
+            // Only a URL update fails in this way. A later probe of etcd starts it again.
             Event::Failed => Vec::new(),
             Event::WriteFailed => self.on_write_failed(now),
             Event::ClusterUnreachable => self.on_cluster_unreachable(now),
             Event::Blocked => vec![Command::SetRole(Role::Blocked, Wording::EventMessage)],
+            // The offer was deleted together with the old claim to the host name, so write it
+            // again.
             Event::NameClaimChanged => match self.stage {
                 Stage::Offered { since } => self.offer_as_spare(since),
                 _ => Vec::new(),
@@ -200,6 +203,7 @@ impl Membership {
         self.pending
     }
 
+    /// Takes the first step, which [`crate::startup`] has chosen.
     fn on_begin(
         &mut self,
         first_step: Start,
@@ -252,7 +256,7 @@ impl Membership {
                 self.stage = Stage::Serving { leader_seen_at: now, votes, has_current_urls: false };
                 Vec::new()
             }
-            // `Command::UpdateUrlsViaLocalEtcd` has succeeded. No other command of this stage has a
+            // The member list has this host's current URLs. No other command of this stage has a
             // result.
             Stage::Serving { leader_seen_at, votes, .. } => {
                 self.stage = Stage::Serving { leader_seen_at, votes, has_current_urls: true };
@@ -273,7 +277,7 @@ impl Membership {
         self.member = None;
 
         if was_removed && self.no_rejoin {
-            return self.wait_for_operator_as(Role::Removed, Wording::Text(STAYS_OUT));
+            return self.wait_for_operator_as(Role::Removed, Wording::Text(NO_REJOIN));
         }
         self.seek_cluster()
     }
@@ -290,6 +294,7 @@ impl Membership {
         commands
     }
 
+    /// Shows in the status that the running command is still waiting for the cluster to answer.
     fn on_cluster_unreachable(&mut self, now: Duration) -> Vec<Command> {
         let role = match self.stage {
             Stage::RequestingRemoval(_) => Role::Blocked,
@@ -317,7 +322,7 @@ impl Membership {
                 self.member = Some(nomination.member);
 
                 // The new member has no data, so etcd's earlier failures no longer count.
-                self.exit_streak = Streak::default();
+                self.exit_streak = ExitStreak::default();
                 self.restart_pause = FIRST_RESTART_PAUSE;
                 self.enter(Stage::SavingNomination, Command::SaveNomination)
             }
@@ -353,8 +358,8 @@ impl Membership {
 
     /// Offers to run etcd. After failed joins, the offer asks the controller to wait.
     fn offer_as_spare(&mut self, since: Duration) -> Vec<Command> {
-        let not_before = rejoin_delay_secs(self.failed_joins);
-        self.enter(Stage::Offering { since }, Command::Offer { since, not_before })
+        let wait_secs = rejoin_delay_secs(self.failed_joins);
+        self.enter(Stage::Offering { since }, Command::Offer { since, not_before: wait_secs })
     }
 
     /// Starts etcd. An existing member first corrects its URLs in the member list, since the URLs
@@ -362,7 +367,7 @@ impl Membership {
     fn start_etcd(&mut self, now: Duration) -> Vec<Command> {
         match self.phase {
             Phase::Member | Phase::Leaving => {
-                let until = now + READDRESS_TIMEOUT;
+                let until = now + URL_UPDATE_TIMEOUT;
                 self.enter(Stage::UpdatingUrls { until }, Command::UpdateUrlsViaPeers)
             }
             _ => self.spawn_etcd(now),
@@ -383,6 +388,7 @@ impl Membership {
         if self.phase == Phase::Bootstrapping { Mode::New } else { Mode::Existing }
     }
 
+    /// Waits before the next start of etcd, and doubles the pause for the restart after that.
     fn schedule_restart(&mut self, now: Duration) -> Vec<Command> {
         self.stage = Stage::Pausing { until: now + self.restart_pause };
         self.restart_pause = (self.restart_pause * 2).min(MAX_RESTART_PAUSE);
@@ -411,7 +417,7 @@ impl Membership {
     }
 }
 
-/// How long the controller should wait before it adds a host whose joins have failed so often.
+/// How long the controller should wait before it adds a host after this many failed joins.
 fn rejoin_delay_secs(failed_joins: u32) -> u64 {
     if failed_joins == 0 {
         return 0;

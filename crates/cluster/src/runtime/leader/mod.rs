@@ -5,6 +5,7 @@
 //! [`decide`] select a change, and makes that change ([`changes`]). If a change adds a host, the
 //! task in [`super::membership`] on that host starts etcd.
 //!
+//! A new member starts as a *learner*, which copies the data before it is promoted to a voter.
 //! Only one change is under way at a time. Its *ticket* in the store describes it, so that the next
 //! controller can finish the change if this one fails.
 
@@ -80,7 +81,9 @@ async fn run_rounds(
     // Connect only to the local etcd, since the controller runs on the leader's host.
     let urls = vec![context.own_url.clone()];
     let access = Arc::clone(&context.tls.access);
-    let endpoints = Endpoints::with_access(urls, Some(local_ids.cluster), true, access);
+    let etcd_is_run_by_agents = true;
+    let endpoints =
+        Endpoints::with_access(urls, Some(local_ids.cluster), etcd_is_run_by_agents, access);
     let store = EtcdStore::new(Arc::clone(&endpoints));
     let mut holds_ca_key = context.tls.holds_ca_key();
 
@@ -95,6 +98,7 @@ async fn run_rounds(
         published_explanation,
         backoff: Backoff::default(),
     };
+    // The name claim is this agent's reservation of its host name in the store.
     let mut name_claim = context.signals.claim.subscribe();
     loop {
         name_claim.mark_unchanged();
@@ -113,6 +117,7 @@ async fn run_rounds(
             _ => Vec::new(),
         };
         let wakeup = wait_for_wakeup(context, &store_changed, &mut name_claim, &learner_urls);
+        // The next round starts after the pause or at the wakeup, whichever comes first.
         drop(timeout(pause, wakeup).await);
     }
 }
@@ -120,10 +125,13 @@ async fn run_rounds(
 /// The state of the controller task while one etcd process runs on this host.
 struct Controller<'a> {
     context: &'a Context,
+    /// The cluster ID and the member ID of the local etcd.
     local_ids: &'a Serving,
     /// A client of the local etcd.
     store: &'a EtcdStore,
     memory: LeaderMemory,
+    /// Tracks when each offline host was last seen. Unlike `memory`, it outlasts a change of
+    /// leader.
     last_seen_tracker: LastSeenTracker,
     /// The explanation that this host last wrote to the store.
     published_explanation: &'a mut Option<Explanation>,
@@ -135,9 +143,12 @@ struct Controller<'a> {
 struct Round<'a> {
     context: &'a Context,
     store: &'a EtcdStore,
+    /// The members and the cluster's records, as read at the start of the round.
     topology: &'a Topology,
+    /// The same state, summarized for the rules in [`decide`].
     input: &'a DecisionInput,
-    /// A condition for every write, so that the store rejects the writes of a replaced controller.
+    /// The fencing token: a condition for every write, so that the store rejects the writes of a
+    /// replaced controller.
     fence: LeaderClaim,
     /// When the controller began to read `topology`.
     read_at: Instant,
@@ -165,12 +176,16 @@ impl Controller<'_> {
         let Some(topology) = topology::read(context, status, records).await else {
             return Ok(RoundOutcome::Idle);
         };
+
+        // Add the facts that depend on earlier rounds, such as how long a member has been down.
         let now = self.memory.epoch.elapsed();
         let input = self.memory.clocks.observe(&topology, now);
         let last_seen_updates = self.last_seen_tracker.observe(&topology, now_seconds());
 
         // Reclaim space before any write, since a full store rejects writes.
-        if space::reclaim_if_needed(context, &topology, &input, &mut self.memory.space, now).await {
+        let has_acted =
+            space::reclaim_if_needed(context, &topology, &input, &mut self.memory.space, now).await;
+        if has_acted {
             return Ok(RoundOutcome::Acted);
         }
 
@@ -230,7 +245,8 @@ impl Controller<'_> {
             return Ok(None);
         }
         if status.leader != status.member {
-            if status.leader != 0 {
+            let has_other_leader = status.leader != 0;
+            if has_other_leader {
                 self.last_seen_tracker.note_other_leader(status.leader, now_seconds());
             }
             return Ok(None);
@@ -271,6 +287,7 @@ impl Controller<'_> {
 struct LeaderRead {
     status: MemberStatus,
     records: Records,
+    /// When the read of `records` began.
     read_at: Instant,
 }
 
@@ -278,8 +295,11 @@ struct LeaderRead {
 struct LeaderMemory {
     /// The zero point of the times in `clocks` and `space`.
     epoch: Instant,
+    /// Whether this host has held the controller role in an earlier round.
     was_controller: bool,
+    /// Measures how long each member has been down or ready.
     clocks: Clocks,
+    /// Earlier observations of the database size, and attempts to reclaim space.
     space: SpaceHistory,
     /// The reasons that are already in the log, and must not be repeated.
     logged_reasons: Vec<String>,
@@ -301,7 +321,8 @@ impl LeaderMemory {
 
     /// Logs why the controller is not adding, promoting or removing certain hosts.
     fn log_new_reasons(&mut self, decision: &Decision) {
-        let reasons = decide::summarize_reasons(&decision.held);
+        let reasons_by_host = &decision.held;
+        let reasons = decide::summarize_reasons(reasons_by_host);
         for reason in &reasons {
             if !self.logged_reasons.contains(reason) {
                 tracing::info!("{reason}");
@@ -314,6 +335,7 @@ impl LeaderMemory {
 /// Notifies `changed` whenever a record changes that can affect a decision. Dropping the result
 /// stops the watches.
 fn watch_decision_records(context: &Context, changed: &Arc<Notify>) -> JoinSet<()> {
+    // Per host: its running agent, its offer as a spare, its leave request, and its settings.
     let per_host = [PerHost::Host, PerHost::Volunteer, PerHost::Leave, PerHost::Site];
     let cluster_wide = [keys::size(), keys::controller()];
     let mut watchers = JoinSet::new();

@@ -32,7 +32,7 @@ use crate::membership::after_exit::Cause;
 use crate::membership::{Command, Event, Membership, Nomination, ProbeTiming};
 use crate::records::keys::NominateRecord;
 use crate::startup::Start;
-use quorate_base::deadline::until;
+use quorate_base::deadline::until as sleep_until;
 
 /// Runs the membership state machine until this future is dropped.
 pub(super) async fn run(context: &Arc<Context>, first_step: Start) {
@@ -62,6 +62,8 @@ struct MembershipRunner<'a> {
     /// Inputs that the state machine gets before the runner waits for anything else.
     queued: VecDeque<Input>,
 
+    /// Lets a slow command report why it is still waiting. The reports arrive in
+    /// `progress_reports`.
     progress: Progress,
     progress_reports: mpsc::UnboundedReceiver<Input>,
     /// The slow command that is running, and the future that yields its result.
@@ -71,6 +73,7 @@ struct MembershipRunner<'a> {
 
     /// Completes with the result of the next probe of the local etcd.
     next_probe: Option<BoxFuture<'a, Option<MemberStatus>>>,
+    /// The timing with which `next_probe` was scheduled.
     probe_timing: Option<ProbeTiming>,
     /// The answer of the local etcd to the last probe.
     last_status: Option<MemberStatus>,
@@ -79,6 +82,7 @@ struct MembershipRunner<'a> {
     nomination_change: Option<BoxFuture<'a, (Option<NominateRecord>, i64)>>,
     /// The store revision at which `nomination` was read.
     nomination_revision: Option<i64>,
+    /// This host's nomination, as last read from the store.
     nomination: Option<NominateRecord>,
 
     /// The name claim under which this host has written its offer.
@@ -95,7 +99,7 @@ impl<'a> MembershipRunner<'a> {
             machine: Membership::new(context.etcd.program.is_some(), context.settings.no_rejoin),
             epoch: Instant::now(),
             queued: VecDeque::from([first_event.into()]),
-            progress: Progress(progress),
+            progress: Progress { reports: progress },
             progress_reports,
             running: None,
             etcd_exit: None,
@@ -137,7 +141,7 @@ impl<'a> MembershipRunner<'a> {
                 Some(nomination) => self.queue_result(steps::save_nomination(context, nomination)),
                 None => {
                     self.start_command(command, async {
-                        Input::bug("the request to start etcd is missing")
+                        Input::from_bug("the request to start etcd is missing")
                     });
                 }
             },
@@ -152,6 +156,7 @@ impl<'a> MembershipRunner<'a> {
                 Event::Done.into()
             }),
             Command::Offer { since, not_before } => self.start_command(command, async move {
+                // Other hosts compare the offers, so convert the time to seconds since 1970.
                 let since = context.started + since.as_secs();
                 let claim = steps::offer_as_spare(context, since, not_before).await;
                 Input { offer_claim: Some(claim), ..Event::Done.into() }
@@ -170,7 +175,7 @@ impl<'a> MembershipRunner<'a> {
                 let status = self.last_status.clone();
                 self.start_command(command, async move {
                     let Some(status) = status else {
-                        return Input::bug("the member ID is unknown");
+                        return Input::from_bug("the member ID is unknown");
                     };
                     Input::from_write(
                         context,
@@ -194,6 +199,7 @@ impl<'a> MembershipRunner<'a> {
         self.running = Some((command, Box::pin(work)));
     }
 
+    /// Passes the result of a write to the state machine as its next event.
     fn queue_result(&mut self, result: io::Result<()>) {
         self.queued.push_back(Input::from_write(self.context, result));
     }
@@ -223,9 +229,9 @@ impl<'a> MembershipRunner<'a> {
                 self.handle_nomination(nomination, revision)
             }
             () = outcome_of(&mut self.offer_claim_loss) => Event::NameClaimChanged.into(),
-            () = context.signals.unlisted.notified() => Event::RemovedFromCluster.into(),
+            () = context.signals.was_removed.notified() => Event::RemovedFromCluster.into(),
             status = outcome_of(&mut self.next_probe) => self.handle_probe(status),
-            () = until(deadline) => Event::TimerFired.into(),
+            () = sleep_until(deadline) => Event::TimerFired.into(),
         }
     }
 
@@ -233,6 +239,7 @@ impl<'a> MembershipRunner<'a> {
     fn update_futures(&mut self) {
         let context = self.context;
 
+        // Cancel a command whose result the state machine no longer needs.
         if let Some((command, _)) = self.running
             && self.machine.pending_command() != Some(command)
         {
@@ -274,6 +281,7 @@ impl<'a> MembershipRunner<'a> {
     }
 
     fn handle_exit(&self, exit: &Exit) -> Input {
+        // Tell the other tasks that the local etcd no longer serves clients.
         self.context.signals.serving.send_replace(None);
         self.context.set_etcd_process(None);
         let others_have_quorum = self.context.others_have_quorum();
@@ -294,10 +302,10 @@ impl<'a> MembershipRunner<'a> {
     fn handle_probe(&mut self, status: Option<MemberStatus>) -> Input {
         let context = self.context;
         let health = status.as_ref().map(|status| etcd::health(context, status));
-        let quorum = context.status.borrow().cluster.as_ref().is_some_and(|view| view.quorum);
+        let has_quorum = context.status.borrow().cluster.as_ref().is_some_and(|view| view.quorum);
         self.last_status = status;
 
-        let event = Event::Probed { health, quorum };
+        let event = Event::Probed { health, quorum: has_quorum };
         match health {
             Some(health) if !health.has_expected_ids => {
                 Input::with_message(event, etcd::wrong_ids_message(context))
@@ -314,6 +322,7 @@ async fn report_lost_data(context: &Context, progress: Progress) -> Input {
 
     // An operator may have restored the data during the wait.
     let is_still_lost = etcd::has_lost_data(context);
+    // `Amnesia` is the error class for a member that has lost data which it once acknowledged.
     let cause = if is_still_lost { Cause::Logged(Class::Amnesia) } else { Cause::Unknown };
     Input::with_message(Event::EtcdExited { cause, others_have_quorum: true }, message)
 }
@@ -350,7 +359,7 @@ impl Input {
     }
 
     /// Reports that a command needs a value which no earlier command has stored.
-    fn bug(problem: &str) -> Self {
+    fn from_bug(problem: &str) -> Self {
         let message = format!("cannot join: {problem}; this is a bug in quorate, please report it");
         Input::with_message(Event::WriteFailed, message)
     }
@@ -358,17 +367,19 @@ impl Input {
 
 /// The channel through which a running [`Command`] reports why it is taking long.
 #[derive(Clone)]
-pub(super) struct Progress(mpsc::UnboundedSender<Input>);
+pub(super) struct Progress {
+    reports: mpsc::UnboundedSender<Input>,
+}
 
 impl Progress {
     /// Reports that no member answers yet.
     pub(super) fn report_unreachable(&self, why: String) {
-        self.0.send(Input::with_message(Event::ClusterUnreachable, why)).ok();
+        self.reports.send(Input::with_message(Event::ClusterUnreachable, why)).ok();
     }
 
     /// Reports why the command is blocked, for example because a member rejects this host.
     pub(super) fn report_blocked(&self, why: String) {
-        self.0.send(Input::with_message(Event::Blocked, why)).ok();
+        self.reports.send(Input::with_message(Event::Blocked, why)).ok();
     }
 }
 

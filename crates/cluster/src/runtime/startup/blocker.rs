@@ -11,7 +11,7 @@ use crate::{Role, StartError};
 /// How often to try again. No event reports that a name resolves or that a disk has space.
 const AGAIN: Duration = Duration::from_secs(1);
 
-/// A problem that the agent found when it started.
+/// A problem that postpones the agent's first step, and that can clear up by itself.
 pub(super) enum Blocker {
     /// One of this host's names does not resolve, or one of its addresses is not configured. Both
     /// are common while a machine boots.

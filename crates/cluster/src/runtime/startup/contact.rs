@@ -76,10 +76,10 @@ pub(crate) async fn warn_about_seeds(agent: &Context) {
     join_all(agent.addresses.seeds.iter().map(check)).await;
 }
 
-/// The result of contacting the known hosts. If a contacted host belongs to another cluster, the
-/// field `foreign_cluster` holds that host's URL and cluster ID.
+/// The result of contacting the known hosts.
 pub(crate) struct Replies {
     pub(crate) summary: Contact,
+    /// The URL and the cluster ID of a host that answered, but belongs to another cluster.
     pub(crate) foreign_cluster: Option<(String, u64)>,
     pub(crate) own_cluster_id: Option<u64>,
     /// Whether any of the contacted hosts reported that the cluster has a leader.

@@ -53,7 +53,10 @@ impl EtcdInstallation {
 ///
 /// Downgrades are left to etcd. They work as long as another member still runs the older version,
 /// and this function does not know the other members' versions.
-pub(super) fn check_skipped_version(program: &Program, folder: &StateFolder) -> Option<String> {
+pub(super) fn reason_upgrade_skips_version(
+    program: &Program,
+    folder: &StateFolder,
+) -> Option<String> {
     let previous = Version::parse(&folder.identity().etcd?)?;
     let installed = program.version;
     if (installed.major, installed.minor) <= (previous.major, previous.minor) {

@@ -4,6 +4,9 @@
 //! *first step*, such as creating a cluster or looking for one. The task in [`super::membership`]
 //! then carries out that step. A *seed* is the client URL of a host through which this host joins.
 //!
+//! A *blocker* is a problem that can clear up by itself: the network is not ready, or the disk is
+//! full. The agent starts anyway, but postpones its first step until the blocker has cleared.
+//!
 //! All checks run before the first task starts, and none of them changes etcd's data.
 
 mod blocker;
@@ -50,8 +53,8 @@ const NAME_CLAIM_TIMEOUT: Duration = Duration::from_secs(2);
 const ORDER_QUEUE_CAPACITY: usize = 1;
 
 /// Starts this host's cluster tasks. Returns when all startup checks have passed, even if the
-/// cluster is still forming. A full disk does not fail the start. Neither does a missing name or
-/// address, if the host has something to apply without its cluster.
+/// cluster is still forming. A full disk does not fail the start. Neither does a network that is
+/// not ready, provided that the host has resources to manage without its cluster.
 ///
 /// # Errors
 /// A startup check failed; see [`StartError`].
@@ -59,41 +62,48 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
     // Gather the facts, first on this host and then from the other hosts.
     let (mut host, credentials) = LocalHost::inspect(&config).await?;
     let identity = host.folder.identity();
-    let data = host.folder.data();
+    let data_owner = host.folder.data();
     let known_hosts = KnownHosts::new(&host.folder, &host.addresses);
     let first_contact = FirstContact::ask_hosts(&config, &host, &known_hosts, credentials).await?;
     let facts = StartFacts {
         phase: identity.phase,
-        data,
+        data: data_owner,
         knows_cluster: identity.cluster_uuid.is_some(),
         has_seeds: !host.addresses.seeds.is_empty(),
         contact: first_contact.replies.summary,
         etcd: host.etcd.availability(),
     };
 
+    // Choose the first step, and fail if it is unsafe or impossible.
     let first_step = choose_first_step(facts, &mut host, &first_contact, &known_hosts).await;
     refusal::check_seeds(first_step, &config, host.mistaken_seeds.first())?;
-    refusal::check_first_step(first_step, &host, data, &first_contact.replies)?;
+    refusal::check_first_step(first_step, &host, data_owner, &first_contact.replies)?;
 
-    // A host that waits for the network does not know its addresses yet, so it leaves the CA and
-    // the join token to its next start.
+    // So far, only the network can be a blocker. The host then does not know the addresses for its
+    // certificate yet, so it skips this step. The agent restarts once the network is ready.
     let mut blocker = host.blocker.take();
     if blocker.is_none() {
         ensure_certificate_source(first_step, &identity, &first_contact.credentials)?;
     }
 
+    // Build the context that all cluster tasks share.
     let cluster_has_leader = first_contact.replies.has_leader;
-    let foreign_seeds = refusal::foreign_seed_notice(&first_contact.replies, &host.addresses, data);
-    let is_run_by_agents = !config.flags.no_server;
-    let access = Arc::clone(&first_contact.credentials.access);
-    let endpoints =
-        Endpoints::with_access(known_hosts.urls, identity.cluster_id, is_run_by_agents, access);
+    let foreign_seed_notice =
+        refusal::foreign_seed_notice(&first_contact.replies, &host.addresses, data_owner);
+    let etcd_is_run_by_agents = !config.flags.no_server;
+    let tls_access = Arc::clone(&first_contact.credentials.access);
+    let endpoints = Endpoints::with_access(
+        known_hosts.urls,
+        identity.cluster_id,
+        etcd_is_run_by_agents,
+        tls_access,
+    );
     let (order_sender, orders) = mpsc::channel(ORDER_QUEUE_CAPACITY);
     let context =
-        context::build(&config, host, first_contact, endpoints, order_sender, foreign_seeds)?;
+        context::build(&config, host, first_contact, endpoints, order_sender, foreign_seed_notice)?;
 
-    // Without a leader, the claim would time out. That would delay the start of this host's etcd,
-    // which the other members may need for a quorum.
+    // Without a leader, claiming the host name would time out. That would delay the start of this
+    // host's etcd, which the other members may need for a quorum.
     if cluster_has_leader {
         claim_name_early(&context).await?;
     }
@@ -115,7 +125,8 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
 /// Makes those checks of [`start`] that read only the flags and the etcd program.
 pub async fn check(config: &Config) -> Result<(), StartError> {
     ListenUrls::new(&choose_addresses(config)?, config.flags.tls.join_port)?;
-    EtcdInstallation::find(config, true).await?;
+    let is_urgent = true; // Runs `etcd --version` at the normal CPU priority.
+    EtcdInstallation::find(config, is_urgent).await?;
     Ok(())
 }
 
@@ -131,7 +142,8 @@ async fn choose_first_step(
     let facts_without_etcd = StartFacts { etcd: EtcdAvailability::Missing, ..facts };
     let mut first_step = startup::decide(facts);
 
-    // The certificate of another cluster must not replace the one that fits this host's data.
+    // If only another cluster answers, a newly requested certificate comes from that cluster. It
+    // must not replace the certificate that belongs to this host's data.
     let only_foreign_hosts_answer =
         replies.foreign_cluster.is_some() && !matches!(facts.contact, Contact::Answers(_));
     if first_contact.has_requested_certificate && only_foreign_hosts_answer {
@@ -146,7 +158,8 @@ async fn choose_first_step(
         first_step = startup::decide(facts_without_etcd);
     }
 
-    // A single member with an old etcd would let every host bypass its permissions.
+    // An old etcd does not enforce the store's permissions. A single member that runs it would let
+    // every host bypass them.
     let would_become_spare = first_step == Start::FindCluster && facts.phase == Phase::None;
     if would_become_spare
         && replies.has_leader
@@ -171,7 +184,7 @@ fn find_upgrade_obstacle(host: &LocalHost, cluster_has_leader: bool) -> Option<S
 
     // A cluster without a leader may need this member for its quorum. In that case etcd gets to
     // check the data itself, unless it is certain to crash.
-    if let Some(why) = installation::check_skipped_version(program, &host.folder)
+    if let Some(why) = installation::reason_upgrade_skips_version(program, &host.folder)
         && cluster_has_leader
     {
         return Some(why);
@@ -189,6 +202,7 @@ fn ensure_certificate_source(
     if matches!(first_step, Start::CreateCluster | Start::CreateClusterAgain) {
         credentials.ensure_authority()
     } else if identity.is_member_without_tls() {
+        // This host's cluster was created without TLS, so a missing token is not the real problem.
         credentials.require_certificate_or_token().map_err(|_| TlsError::PlainCluster)
     } else {
         credentials.require_certificate_or_token()
@@ -212,12 +226,14 @@ async fn claim_name_early(context: &Arc<Context>) -> Result<(), StartError> {
             Ok(())
         }
         Ok(Err(ClaimError::Taken(error))) => Err(error),
+        // The store has failed, or the time has run out.
         Ok(Err(ClaimError::Store(_))) | Err(_) => Ok(()),
     }
 }
 
 /// Writes the identity and the certificates to the state directory.
 fn save_state(context: &Context) -> Result<(), StartError> {
+    // `keep` writes `identity.json`. Until then, changes to the identity exist only in memory.
     context.folder.keep()?;
     let path = context.folder.path().to_owned();
     context.tls.save().map_err(|source| StartError::Io { what: "cannot write to", path, source })

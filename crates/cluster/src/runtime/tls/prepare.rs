@@ -246,8 +246,8 @@ fn issued(
     }
 }
 
-/// The first member creates the CA and issues a certificate to itself.
 impl Credentials {
+    /// On the first member, creates the CA unless it exists, and issues this host's certificate.
     pub(in crate::runtime) fn ensure_authority(&self) -> Result<(), TlsError> {
         let Some(asking) = &self.asking else { return Ok(()) };
         if let Some(material) = self.material() {

@@ -114,7 +114,7 @@ pub(in crate::runtime) async fn run(agent: Arc<Context>) {
                 // Notify the membership state machine that this host was removed from the cluster.
                 // Do this after every probe, because the state machine ignores notifications while
                 // it starts etcd.
-                agent.signals.unlisted.notify_one();
+                agent.signals.was_removed.notify_one();
             }
             agent.status.send_if_modified(|status| {
                 let new = status.cluster.as_ref() != Some(&view);
