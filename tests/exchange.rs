@@ -259,13 +259,13 @@ fn collector(store: Arc<Counted>, folder: &Path, name: &str, kinds: &[&str]) -> 
     };
     let rules: Vec<CollectRule> = kinds.iter().map(rule).collect();
     // The cluster has no host labels and no export policy.
-    let granted = watch::channel(Arc::default()).1;
+    let operator_settings = watch::channel(Arc::default()).1;
     let exchange = start(
         store,
         host(name),
         folder.join(name),
         false,
-        granted,
+        operator_settings,
         ClusterInputs { name_claim: watch::channel(None).1, needs_digest: watch::channel(true).1 },
         Default::default(),
     );

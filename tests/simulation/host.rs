@@ -166,9 +166,9 @@ impl Process {
             name_claim: constant(),
             noop: false,
             wanted: wanted.subscribe(),
-            own: own_records.subscribe(),
+            own_records: own_records.subscribe(),
             own_convergence: reports.record.subscribe(),
-            granted: constant(),
+            operator_settings: constant(),
             view: watch::Sender::default(),
         };
         Process {
@@ -299,7 +299,7 @@ impl Host<'_> {
         }
 
         self.carry_out_effects()?;
-        self.process.desired.review_own_exports(&self.process.runs.engine);
+        self.process.desired.stop_waiting_for_stuck_exports(&self.process.runs.engine);
         self.carry_out_effects()?;
         if let Some(due) = self.process.desired.next_due() {
             self.set(Timer::Desired, self.process.start + due);
@@ -337,7 +337,7 @@ impl Host<'_> {
                         self.soon(Timer::Fallback);
                     }
                 }
-                Effect::Reviewed { .. } => self.prune_refreshes(),
+                Effect::WholenessChecked { .. } => self.prune_refreshes(),
                 // The sites use neither mcl, Puppet nor `purge`.
                 _ => {}
             }
@@ -367,7 +367,7 @@ impl Host<'_> {
                 if let Some(bytes) = process.labels.keep() {
                     self.machine.state.labels = bytes;
                     let site = process.labels.settings();
-                    if site != *process.desired.inputs().site {
+                    if site != *process.desired.inputs().operator_settings {
                         process.desired.set_operator_settings(Arc::new(site));
                     }
                 }
@@ -377,7 +377,7 @@ impl Host<'_> {
             Timer::NewOwnRecords | Timer::Publisher => self.publish(),
             Timer::Desired => process.desired.handle_timers(uptime),
             Timer::StoreClock => {
-                process.tracker.count(reaches_store.then_some(STORE_CLOCK_STEP));
+                process.tracker.add_store_uptime(reaches_store.then_some(STORE_CLOCK_STEP));
                 return self.update_view();
             }
             Timer::ConnectionTimeout => {
@@ -431,8 +431,8 @@ impl Host<'_> {
 
     fn offer(&mut self, loaded: Result<FileChange, FileRefused>) {
         match loaded {
-            Ok(change) => self.process.desired.offer(change),
-            Err(refused) => self.process.desired.refuse(refused),
+            Ok(change) => self.process.desired.offer_source(change),
+            Err(refused) => self.process.desired.set_unreadable_source(refused),
         }
     }
 
@@ -485,7 +485,7 @@ impl Host<'_> {
                 self.append_exports(&line)?;
                 self.process.saved_header = Some(update.header.clone());
             }
-            if self.process.tracker.show(&mut self.process.view, &update, None) {
+            if self.process.tracker.update_view(&mut self.process.view, &update, None) {
                 self.soon(Timer::NewExports);
             }
         }
@@ -622,7 +622,7 @@ impl Host<'_> {
         self.process.events_under_way -= 1;
         let Process { tracker, labels, selection, watches, reports, .. } = &mut *self.process;
         match (reader, event) {
-            (Reader::Tracker(number), event) => tracker.take(number, event, None),
+            (Reader::Tracker(number), event) => tracker.handle_watch_event(number, event, None),
             (_, FollowEvent::Lost(_)) => return,
             (Reader::Deploys, FollowEvent::Reset(all)) => {
                 selection.replace(Deploys::new(&all.entries))

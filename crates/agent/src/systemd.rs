@@ -52,7 +52,7 @@ pub(super) fn forbid_core_dumps() {
 
 /// Asks systemd for enough time to finish the running resources and to stop. Otherwise, systemd
 /// would kill the agent, its commands and its etcd.
-pub(super) fn ask_for_time() {
+pub(super) fn extend_stop_timeout() {
     let micros = u32::try_from((LONGEST_WAIT + REST_OF_STOP).as_micros()).unwrap_or(u32::MAX);
     report(&[NotifyState::ExtendTimeoutUsec(micros), NotifyState::Status("stopping")]);
 }

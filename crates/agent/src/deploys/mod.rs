@@ -285,7 +285,7 @@ impl DeployFollower {
     ///
     /// Returns `None` if `prepared` is only a fallback and the agent has already applied a deploy.
     /// A fallback, such as the deploy saved in the state directory, is needed only at startup.
-    pub(super) fn tries(
+    pub(super) fn begin_attempt(
         &mut self,
         prepared: Prepared,
     ) -> Option<Result<(ParsedFile, String), FileRefused>> {

@@ -4,13 +4,17 @@
 //! file *commits* it: the candidate becomes the active version, and the effects that follow are
 //! queued in the order in which the caller must carry them out. Otherwise the old graph keeps
 //! running.
+//!
+//! An mcl role asks for live values with *queries*, and has no result until their *answers* arrive.
+//! A graph is *whole* once it has all collected exports. To *amend* a graph is to replace a few of
+//! its resources, which is much cheaper than planning it from scratch.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::prepare::{Amendment, Candidate, Change, GraphChange, Obstacle, Omissions, prepare};
-use super::{Desired, Effect, Message, Newest, Run, Task};
+use super::{ChangeScope, Desired, Effect, Message, Newest, Run, Task};
 use crate::graph_file::read::{FileRefused, ParsedFile};
 use crate::puppet::exports_for;
 use quorate_engine::graph::catalog;
@@ -40,14 +44,14 @@ impl Desired {
                 self.inputs.answers_deadline = None;
                 break;
             };
-            if matches!(task, Task::Plan | Task::Review) {
-                self.completeness.observe(&self.inputs);
+            if matches!(task, Task::Plan | Task::UpdateReport) {
+                self.completeness.update_settling_time(&self.inputs);
             }
             match task {
                 Task::TryNewest => self.try_newest(),
                 Task::Expand | Task::Plan => self.update_active(task),
                 Task::Publish => self.publish(engine),
-                Task::Review => self.review(),
+                Task::UpdateReport => self.update_report(),
             }
         }
         self.effects.pop_front()
@@ -92,20 +96,20 @@ impl Desired {
                 self.newest = Newest::Rejected { source, error: refused.summary };
             }
         }
-        self.follow_current_queries();
+        self.update_followed_queries();
     }
 
     /// Records that the newest file or deploy is the active version.
     pub(super) fn accept_newest(&mut self) {
         self.newest = Newest::Active;
-        self.logged_error = None;
-        self.completeness.restart_wait();
+        self.last_logged_error = None;
+        self.completeness.restart_settling_time();
     }
 
     /// Expands or plans the active version again, with the current inputs.
     fn update_active(&mut self, task: Task) {
         // A failed candidate was dropped together with its expansion, which must be repeated.
-        let has_failed = self.failure.is_some();
+        let has_failed = self.active_error.is_some();
         let is_site = self.source().site.is_some();
         let needs_expansion = is_site && (task == Task::Expand || has_failed);
         let change = if needs_expansion {
@@ -125,14 +129,14 @@ impl Desired {
             }
             Err(Obstacle::Rejected { refused, .. }) => {
                 // Each new input causes a retry, so log only an error that has changed.
-                if self.failure.as_ref() != Some(&refused.summary) {
+                if self.active_error.as_ref() != Some(&refused.summary) {
                     self.log(Message::Findings(refused.report));
                 }
-                self.failure = Some(refused.summary);
+                self.active_error = Some(refused.summary);
             }
         }
         if needs_expansion {
-            self.follow_current_queries();
+            self.update_followed_queries();
         }
     }
 
@@ -163,12 +167,12 @@ impl Desired {
     fn run_amended(&mut self, Amendment { vertices, changes_exports }: Amendment) {
         self.active.planner.amend(vertices);
         if changes_exports {
-            self.publish_after_run();
+            self.schedule_publication();
         }
         self.effects.push_back(Effect::Run(Run {
             graph: self.planner().graph().clone(),
             rules: Vec::new(),
-            only_collected: None,
+            scope: ChangeScope::AnyResource,
             removals: BTreeSet::new(),
             may_change_paths: false,
             may_change_exports: changes_exports,
@@ -180,7 +184,7 @@ impl Desired {
         let amended_ids = plan.amendment.iter().map(|vertex| vertex.id.clone()).collect();
         let plan = self.active.planner.finish(plan);
 
-        self.failure = None;
+        self.active_error = None;
         self.active.omissions = Some(Omissions {
             messages: plan.messages,
             problems: plan.problems,
@@ -190,21 +194,22 @@ impl Desired {
             self.log(Message::OmittedEdge(note));
         }
         self.tasks.remove(&Task::Plan);
-        self.tasks.insert(Task::Review);
+        self.tasks.insert(Task::UpdateReport);
 
         // An amended plan changes only collected resources, so the outputs, the rules and the
         // exports of this host stay the same.
         if !plan.is_amended {
             self.forget_undeclared_outputs();
             self.subscribe(self.program().collect.clone());
-            self.publish_after_run();
+            self.schedule_publication();
         }
         self.offer_exports_to_puppet();
-        self.completeness.observe(&self.inputs);
+        self.completeness.update_settling_time(&self.inputs);
         self.check_wholeness();
 
         // Save before running. After a crash, the saved state must not be older than the files of
-        // this host.
+        // this host. It consists of the changes that `expect` holds back (the guards), the rules
+        // that have had their first result, and the pending removals.
         let planner = &mut self.active.planner;
         if self.active.source.is_whole() {
             planner.first_results().complete();
@@ -219,11 +224,16 @@ impl Desired {
             &self.inputs,
         ));
 
+        let scope = if plan.is_amended {
+            ChangeScope::OnlyCollected(amended_ids)
+        } else {
+            ChangeScope::AnyResource
+        };
         let withdrawn = collected.iter().filter(|resource| resource.gone);
         self.effects.push_back(Effect::Run(Run {
             graph: plan.graph,
             rules: plan.rules,
-            only_collected: plan.is_amended.then_some(amended_ids),
+            scope,
             removals: withdrawn.map(|resource| resource.id.clone()).collect(),
             may_change_paths: !plan.is_amended,
             may_change_exports: true,
@@ -249,9 +259,10 @@ impl Desired {
         let planner = &self.active.planner;
         let collected = planner.collected();
 
+        // The rules can require a minimum number of exports, with `expect.min`.
         let count = collected.iter().filter(|resource| resource.id.kind() == PUPPET).count();
         let has_expected = count >= catalog::expected(&puppet.result) && !planner.is_waiting();
-        let are_enough = has_expected && self.inputs.site.policy.judge().is_ok();
+        let are_enough = has_expected && self.inputs.operator_settings.policy.judge().is_ok();
         // Only the first catalog waits until there are enough exports.
         let are_known = !planner.is_unread() && (are_enough || puppet.catalog.is_some());
 
@@ -266,7 +277,7 @@ impl Desired {
     /// Starts the queries of the site `asking`, and repeats `task` once they have been answered.
     fn await_first_answers(&mut self, asking: &ParsedFile, task: Task) {
         // The candidate may still fail, so no query of the active version stops.
-        let old_kinds = self.inputs.listed_kinds();
+        let old_kinds = self.inputs.queried_export_kinds();
         self.inputs.queries.extend(asking.queries());
         let mut rules = self.program().collect.clone();
         rules.extend_from_slice(&asking.program.collect);
@@ -280,7 +291,7 @@ impl Desired {
     }
 
     /// Follows exactly the queries of the active and the pending version.
-    pub(super) fn follow_current_queries(&mut self) {
+    pub(super) fn update_followed_queries(&mut self) {
         let mut queries = self.source().queries();
         if let Some(pending) = self.pending() {
             queries.extend(pending.queries());
@@ -292,7 +303,7 @@ impl Desired {
             answers.retain(|query, _| queries.contains_key(query));
         }
 
-        let old_kinds = self.inputs.listed_kinds();
+        let old_kinds = self.inputs.queried_export_kinds();
         self.inputs.queries = queries;
         self.announce_queries(&old_kinds, self.program().collect.clone());
     }
@@ -300,8 +311,8 @@ impl Desired {
     /// Tells the caller which queries to follow. A query can list the exports of a kind, so the
     /// subscription changes too if the listed kinds differ from `old_kinds`.
     fn announce_queries(&mut self, old_kinds: &[&str], rules: Vec<CollectRule>) {
-        self.effects.push_back(Effect::Ask(self.inputs.queries.clone()));
-        if self.inputs.listed_kinds() != old_kinds {
+        self.effects.push_back(Effect::FollowQueries(self.inputs.queries.clone()));
+        if self.inputs.queried_export_kinds() != old_kinds {
             self.subscribe(rules);
         }
     }
@@ -321,9 +332,9 @@ impl Desired {
 
     /// Logs an error, unless it was the last one logged. Returns whether it was new.
     pub(super) fn log_error_once(&mut self, refused: &FileRefused) -> bool {
-        let is_new = self.logged_error.as_ref() != Some(&refused.summary);
+        let is_new = self.last_logged_error.as_ref() != Some(&refused.summary);
         if is_new {
-            self.logged_error = Some(refused.summary.clone());
+            self.last_logged_error = Some(refused.summary.clone());
             self.log(Message::Findings(refused.report.clone()));
         }
         is_new

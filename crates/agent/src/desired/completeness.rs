@@ -59,14 +59,14 @@ enum GraphState {
 }
 
 impl Completeness {
-    pub(super) fn restart_wait(&mut self) {
+    pub(super) fn restart_settling_time(&mut self) {
         self.since = None;
     }
 
-    pub(super) fn observe(&mut self, inputs: &Inputs) {
+    pub(super) fn update_settling_time(&mut self, inputs: &Inputs) {
         let is_live = inputs.usable_exports().state == StoreState::Live;
         if is_live && !self.is_store_live {
-            self.restart_wait();
+            self.restart_settling_time();
         }
         self.is_store_live = is_live;
         let end = *self.since.get_or_insert(inputs.now) + SETTLING_TIME;
@@ -76,7 +76,7 @@ impl Completeness {
 
 impl Desired {
     /// Updates the report after the engine has got the graph.
-    pub(super) fn review(&mut self) {
+    pub(super) fn update_report(&mut self) {
         let view = self.inputs.usable_exports();
         let Omissions { mut messages, mut problems, .. } =
             self.active.omissions.clone().unwrap_or_default();
@@ -100,7 +100,7 @@ impl Desired {
         if has_become_whole {
             self.completeness.state = GraphState::Whole;
         }
-        self.effects.push_back(Effect::Reviewed { has_become_whole });
+        self.effects.push_back(Effect::WholenessChecked { has_become_whole });
     }
 
     pub(super) fn check_wholeness(&mut self) {
@@ -129,7 +129,7 @@ impl Desired {
     }
 
     fn knows_labels(&self) -> bool {
-        self.inputs.site.complete || !depends_on_labels(self.program())
+        self.inputs.operator_settings.complete || !depends_on_labels(self.program())
     }
 
     /// Whether the graph has the real fields of all resources, and all selected exports.
@@ -138,7 +138,7 @@ impl Desired {
     }
 
     /// Whether a `purge` may also remove the files that were there before its first run.
-    pub fn is_sure(&self) -> bool {
+    pub fn may_purge_old_files(&self) -> bool {
         self.memory.knows_collected_files(self.collects(), self.inputs.options.has_rules_file)
     }
 
@@ -150,7 +150,7 @@ impl Desired {
 
     /// Whether this host has neither a program nor an error in its place.
     pub fn is_undecided(&self) -> bool {
-        self.lacks_program() && self.failure.is_none()
+        self.lacks_program() && self.active_error.is_none()
     }
 
     /// Whether the graph has all exports of other hosts, and the store has those of this host.
@@ -189,7 +189,7 @@ impl Desired {
         }
 
         // A plan that fails cannot advance the rules.
-        if self.failure.is_none() {
+        if self.active_error.is_none() {
             let mut rules = self.program().full_rules();
             if self.planner().is_waiting() {
                 return Some(ExchangeWait::Rules);

@@ -15,7 +15,7 @@ use quorate_site::expand::mcl::Queries;
 /// Each effect must be finished before the next one begins.
 pub enum Effect {
     /// Follow exactly these queries of mcl.
-    Ask(Queries),
+    FollowQueries(Queries),
     /// Wait until all queries have an answer, at most until this time, and pass the answers on.
     AwaitAnswers(Duration),
     /// Follow the exports for these rules.
@@ -28,7 +28,7 @@ pub enum Effect {
     /// Make these the exports of this host.
     Publish(Vec<WantedExport>),
     /// The graph has been checked for missing exports.
-    Reviewed {
+    WholenessChecked {
         has_become_whole: bool,
     },
     /// The newest file or deploy runs.
@@ -45,14 +45,20 @@ pub struct Run {
     pub graph: Arc<Graph>,
     /// The places of the collect rules in it.
     pub rules: Vec<RulePlace>,
-    /// Set if only these collected resources have changed.
-    pub only_collected: Option<Vec<ResourceId>>,
+    pub scope: ChangeScope,
     /// The resources that remove what no host exports any more.
     pub removals: BTreeSet<ResourceId>,
     /// Whether resources may have come or gone.
     pub may_change_paths: bool,
     /// Whether a resource that is exported or collected may have changed.
     pub may_change_exports: bool,
+}
+
+/// Which resources may differ from those of the previous graph.
+pub enum ChangeScope {
+    AnyResource,
+    /// Only these collected resources have changed.
+    OnlyCollected(Vec<ResourceId>),
 }
 
 pub enum Message {

@@ -38,7 +38,7 @@ pub struct Inputs {
     /// The name, labels and key of this host.
     pub me: ThisHost,
     /// The labels of all hosts, and the export policy.
-    pub site: Arc<OperatorSettings>,
+    pub operator_settings: Arc<OperatorSettings>,
     pub facts: Arc<Facts>,
     /// The values that the `output` resources have sent.
     pub outputs: BTreeMap<ResourceId, String>,
@@ -58,7 +58,7 @@ impl Inputs {
         Inputs {
             options,
             me,
-            site: Arc::default(),
+            operator_settings: Arc::default(),
             facts,
             outputs: BTreeMap::new(),
             private_outputs: BTreeSet::new(),
@@ -73,11 +73,11 @@ impl Inputs {
     /// The exports that a plan may use. There are none until the policy is known.
     pub(super) fn usable_exports(&self) -> &ExportsView {
         static NONE: LazyLock<ExportsView> = LazyLock::new(ExportsView::default);
-        if self.site.complete { &self.exports } else { &NONE }
+        if self.operator_settings.complete { &self.exports } else { &NONE }
     }
 
     /// The kinds whose exports a query lists.
-    pub(super) fn listed_kinds(&self) -> Vec<&'static str> {
+    pub(super) fn queried_export_kinds(&self) -> Vec<&'static str> {
         let kind = |query: &Query| match query {
             Query::Exports(kind) => Some(*kind),
             _ => None,
@@ -87,7 +87,7 @@ impl Inputs {
 
     /// The exports that these rules and the queries need.
     pub(super) fn interest(&self, mut rules: Vec<CollectRule>) -> Interest {
-        for kind in self.listed_kinds() {
+        for kind in self.queried_export_kinds() {
             let kind = kind.to_owned();
             rules.push(CollectRule::Mgmt { kind, pattern: None, span: Span::default() });
         }

@@ -3,6 +3,9 @@
 //! A *source* is a parsed graph file or deploy. It is *expanded* with this host's labels and facts
 //! into a *program*, which is then *planned* with the exports of other hosts into a *graph*.
 //!
+//! An mcl program can also read *live values*, such as the content of a file. It asks for them with
+//! *queries*, whose *answers* are another input.
+//!
 //! The methods in this file only record a new input, and schedule the [`Task`]s that it causes.
 //! [`Desired::next_effect`] works through those tasks: it prepares a candidate (`prepare.rs`),
 //! commits it (`commit.rs`), and returns the [`Effect`]s that the caller must carry out. The event
@@ -25,7 +28,7 @@ use std::time::Duration;
 
 use self::completeness::Completeness;
 pub use self::completeness::ExchangeWait;
-pub use self::effect::{Effect, Message, Run};
+pub use self::effect::{ChangeScope, Effect, Message, Run};
 pub use self::inputs::{Inputs, Options};
 pub use self::memory::{Memory, StateFile};
 use self::prepare::Version;
@@ -52,18 +55,22 @@ pub struct Desired {
     inputs: Inputs,
     /// The version that runs.
     active: Version,
-    /// Why the active version has no graph for the present inputs.
-    failure: Option<String>,
+    /// Why the active version has no graph for the present inputs. The errors of a newer version
+    /// are in `newest`, and [`Self::error`] reports either.
+    active_error: Option<String>,
     newest: Newest,
     /// The last error in the log. Retries do not repeat it.
-    logged_error: Option<String>,
+    last_logged_error: Option<String>,
     /// The exports that this host follows.
     interest: Option<Interest>,
+    /// Tracks whether the graph still lacks exports.
     completeness: Completeness,
     report: Report,
     /// The state that survives a restart.
     memory: Memory,
+    /// The exports of this host, and whether the store has them.
     publication: Publication,
+    /// The exports that operators have withdrawn on purpose: by a deploy, a label or the policy.
     withdrawals: Withdrawals,
     /// The work to do. As a set, it does each task once, however many inputs have caused it.
     tasks: BTreeSet<Task>,
@@ -94,8 +101,8 @@ enum Task {
     Plan,
     /// Compute the exports of this host.
     Publish,
-    /// Check whether the graph still lacks exports.
-    Review,
+    /// Update the [`Report`], and check whether the graph still lacks exports.
+    UpdateReport,
 }
 
 /// What the status says about the exports in the running graph.
@@ -114,9 +121,9 @@ impl Desired {
     pub fn new(source: ParsedFile, inputs: Inputs, memory: Memory) -> Self {
         Desired {
             active: Version::new(source, memory.planner()),
-            failure: None,
+            active_error: None,
             newest: Newest::Active,
-            logged_error: None,
+            last_logged_error: None,
             interest: None,
             completeness: Completeness::default(),
             report: Report::default(),
@@ -130,7 +137,7 @@ impl Desired {
     }
 
     /// Takes a new version of the graph file, or a deploy.
-    pub fn offer(&mut self, change: FileChange) {
+    pub fn offer_source(&mut self, change: FileChange) {
         match change {
             FileChange::Same => self.return_to_active_version(),
             FileChange::Whole(source, warnings) => {
@@ -150,27 +157,28 @@ impl Desired {
             self.accept_newest();
             self.tasks.extend([Task::Expand, Task::Plan]);
         }
-        self.follow_current_queries();
+        self.update_followed_queries();
     }
 
-    /// Notes that the newest file or deploy cannot be parsed.
-    pub fn refuse(&mut self, refused: FileRefused) {
+    /// Notes that the newest file or deploy cannot be parsed. The caller gets [`Effect::Rejected`],
+    /// as for any version that does not run. But no new input can help, so there is no retry.
+    pub fn set_unreadable_source(&mut self, refused: FileRefused) {
         let is_new_error = self.log_error_once(&refused);
         if is_new_error && !self.inputs.options.follows_deploys {
             self.log(Message::ReloadFailed(refused.summary.clone()));
         }
         self.effects.push_back(Effect::Rejected(refused.summary.clone()));
         self.newest = Newest::Unreadable { error: refused.summary };
-        self.follow_current_queries();
+        self.update_followed_queries();
     }
 
     /// Takes the labels of all hosts, and the export policy.
-    pub fn set_operator_settings(&mut self, site: Arc<OperatorSettings>) {
-        let labels = site.labels(&self.inputs.me.host);
+    pub fn set_operator_settings(&mut self, settings: Arc<OperatorSettings>) {
+        let labels = settings.labels(&self.inputs.me.host);
         let is_relabelled = labels != self.inputs.me.labels;
         self.inputs.me.labels = labels;
-        self.inputs.site = site;
-        self.join_withdrawals();
+        self.inputs.operator_settings = settings;
+        self.recompute_withdrawn_exports();
 
         // A pending or rejected version may have been waiting for these labels.
         self.tasks.insert(Task::TryNewest);
@@ -184,7 +192,7 @@ impl Desired {
             self.tasks.insert(Task::Plan);
         } else {
             // Even an empty list is published, to withdraw the exports from before a restart.
-            self.tasks.extend([Task::Publish, Task::Review]);
+            self.tasks.extend([Task::Publish, Task::UpdateReport]);
         }
     }
 
@@ -274,7 +282,11 @@ impl Desired {
         }
     }
 
-    /// Gathers these resources with earlier templates, until their services get a turn.
+    /// Keeps building these resources from their previous `gather` templates.
+    ///
+    /// For example, a deploy changes the template of a load balancer's configuration, but the
+    /// service must wait for its turn in a rolling restart. Until then, its list of backends still
+    /// follows the exports, with the old template.
     pub fn keep_templates(&mut self, templates: KeptTemplates) {
         self.active.planner.keep_templates(templates);
         self.plan_again();
@@ -307,30 +319,31 @@ impl Desired {
         self.publication.release(id)
     }
 
-    /// Stops the rules with `gather` from waiting for exports of this host that will not arrive.
-    pub fn review_own_exports(&mut self, engine: &Engine) {
-        // An export may come after another rule, which is about to get its first result.
-        let is_under_way = |export: &OwnExport| !self.publication.delays(export);
-        let expects_result = engine.awaiting_rules() > 0
-            && (self.planner().is_unread()
-                || self.active.own_exports.missing().iter().any(is_under_way));
-
-        // A delayed export waits for its resource to start. On a stuck host, nothing will start.
-        let is_idle = engine.is_quiescent() && !expects_result;
-        let is_stuck = is_idle && self.awaited_answers().next().is_none();
-
-        let will_not_arrive = |export: &OwnExport| {
-            if self.publication.has_refused(export) || self.publication.withholds(export) {
-                return true;
-            }
-            let state = engine.state_of(&export.resource);
-            let cannot_start = is_stuck || matches!(state, Some(State::Failed | State::Blocked));
-            self.publication.delays(export) && cannot_start
-        };
-        let has_stopped_waiting = self.active.own_exports.excuse(will_not_arrive);
+    /// Stops waiting for those exports of this host that will never be published.
+    ///
+    /// A rule with `gather` combines many exports into one resource, such as a list of backends. It
+    /// waits for the exports of its own host, so that the list does not lack them at first.
+    pub fn stop_waiting_for_stuck_exports(&mut self, engine: &Engine) {
+        let is_stuck = self.is_stuck(engine);
+        let is_hopeless =
+            |export: &OwnExport| will_never_publish(export, &self.publication, engine, is_stuck);
+        let has_stopped_waiting = self.active.own_exports.excuse(is_hopeless);
         if has_stopped_waiting {
             self.plan_again();
         }
+    }
+
+    /// Whether no resource is running, and no input is on its way that could start one.
+    fn is_stuck(&self, engine: &Engine) -> bool {
+        // A resource may wait for the first result of a collect rule. That result will come if the
+        // rule is still reading the store, or only lacks an export that is being published.
+        let is_being_published = |export: &OwnExport| !self.publication.is_delayed(export);
+        let expects_rule_result = engine.awaiting_rules() > 0
+            && (self.planner().is_unread()
+                || self.active.own_exports.missing().iter().any(is_being_published));
+
+        let is_idle = engine.is_quiescent() && !expects_rule_result;
+        is_idle && self.awaited_answers().next().is_none()
     }
 
     /// When to call [`Self::handle_timers`].
@@ -352,7 +365,7 @@ impl Desired {
     fn next_export_check(&self) -> Option<Duration> {
         // A plan that fails cannot advance the timers of the rules.
         let rules_due =
-            if self.failure.is_none() { self.active.planner.next_step_at() } else { None };
+            if self.active_error.is_none() { self.active.planner.next_step_at() } else { None };
         [rules_due, self.completeness.settles_at].into_iter().flatten().min()
     }
 
@@ -365,8 +378,8 @@ impl Desired {
     }
 
     fn schedule_export_check(&mut self) {
-        let needs_plan = self.collects() || self.failure.is_some();
-        self.tasks.insert(if needs_plan { Task::Plan } else { Task::Review });
+        let needs_plan = self.collects() || self.active_error.is_some();
+        self.tasks.insert(if needs_plan { Task::Plan } else { Task::UpdateReport });
     }
 
     /// Whether the active program has a collect rule.
@@ -379,12 +392,12 @@ impl Desired {
         !self.tasks.is_empty() || !self.effects.is_empty()
     }
 
-    /// Whether that work may include a whole expansion or compilation.
+    /// Whether that work may take long, because it expands a site or plans a new program.
     pub(super) fn has_long_work(&self) -> bool {
         self.tasks.first().is_some_and(|task| match task {
             Task::TryNewest | Task::Expand => true,
             Task::Plan => !self.planner().is_of(self.active.number, &self.inputs.me),
-            Task::Publish | Task::Review => false,
+            Task::Publish | Task::UpdateReport => false,
         })
     }
 
@@ -413,7 +426,7 @@ impl Desired {
     pub fn error(&self) -> Option<&String> {
         match &self.newest {
             Newest::Rejected { error, .. } | Newest::Unreadable { error } => Some(error),
-            Newest::Active | Newest::Pending { .. } => self.failure.as_ref(),
+            Newest::Active | Newest::Pending { .. } => self.active_error.as_ref(),
         }
     }
 
@@ -430,4 +443,22 @@ impl Desired {
         let pending = self.pending().map(|source| source.awaited()).unwrap_or_default();
         self.source().awaited().iter().chain(pending)
     }
+}
+
+/// Whether it is pointless to wait until this export of this host appears in the store.
+fn will_never_publish(
+    export: &OwnExport,
+    publication: &Publication,
+    engine: &Engine,
+    is_host_stuck: bool,
+) -> bool {
+    // The publisher has rejected the export, or its service has withdrawn it (see `while`).
+    if publication.was_rejected(export) || publication.is_withheld(export) {
+        return true;
+    }
+
+    // A delayed export is published only when its resource starts to run.
+    let state = engine.state_of(&export.resource);
+    let cannot_start = is_host_stuck || matches!(state, Some(State::Failed | State::Blocked));
+    publication.is_delayed(export) && cannot_start
 }

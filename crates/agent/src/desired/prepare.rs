@@ -6,6 +6,10 @@
 //!
 //! There are two steps: *expanding* a site into this host's program, and *planning* the graph of
 //! that program with the collected exports. A change skips the steps that it cannot affect.
+//!
+//! A role that is written in mcl can read live values, such as the content of a file. The expansion
+//! lists them as *queries*. The event loop looks them up, and passes their *answers* back as
+//! inputs. A role has no result until its queries have been answered.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,7 +35,7 @@ pub(super) struct Version {
     pub(super) planner: Planner,
     /// The exports of this host that its own collect rules wait for.
     pub(super) own_exports: OwnExports,
-    /// `None` until the first graph.
+    /// The exports that the last planned graph leaves out. `None` until the first graph.
     pub(super) omissions: Option<Omissions>,
 }
 
@@ -84,7 +88,7 @@ pub(super) struct Amendment {
 pub(super) enum Obstacle {
     /// A site cannot be expanded before the labels are known.
     NeedsLabels,
-    /// A role of this site has no result, and has new queries.
+    /// A role of this site has no result yet, and has queries that nobody has looked up.
     NeedsFirstAnswers(Arc<ParsedFile>),
     /// A role that runs now would wait for answers in this site.
     WouldInterrupt(Arc<ParsedFile>),
@@ -96,8 +100,12 @@ pub(super) enum Obstacle {
     },
 }
 
-/// How an expansion has changed the program, or the errors that it has found.
-type Expansion = Result<ProgramChange, Vec<Diagnostic>>;
+/// The result of an expansion that did not have to wait.
+enum Expansion {
+    Succeeded(ProgramChange),
+    /// The site has these errors, and keeps its last program.
+    Failed(Vec<Diagnostic>),
+}
 
 /// Applies `change` to a copy of the `active` version.
 pub(super) fn prepare(
@@ -125,6 +133,7 @@ impl Version {
         Version { number: 0, source, planner, own_exports: OwnExports::default(), omissions: None }
     }
 
+    /// Whether a graph has been planned. Every committed plan sets `omissions`.
     pub(super) fn has_graph(&self) -> bool {
         self.omissions.is_some()
     }
@@ -143,7 +152,7 @@ impl Version {
         if self.source.would_interrupt() && inputs.now < deadline {
             return Err(Obstacle::WouldInterrupt(self.source.clone()));
         }
-        if let Err(findings) = expansion {
+        if let Expansion::Failed(findings) = expansion {
             let refused = self.source.refusal(&findings);
             return Err(Obstacle::Rejected { refused, graph: None });
         }
@@ -158,19 +167,20 @@ impl Version {
         inputs: &Inputs,
     ) -> Result<GraphChange, Obstacle> {
         match self.expand_site(inputs)? {
-            // After an error of the expansion, the site keeps its last program.
-            Ok(ProgramChange::None) | Err(_) => {
+            // After a failure, the last program keeps running. The source has stored the errors,
+            // and `commit` logs them.
+            Expansion::Succeeded(ProgramChange::None) | Expansion::Failed(_) => {
                 if !needs_plan || self.source.is_unexpanded() {
                     return Ok(GraphChange::None);
                 }
             }
-            Ok(ProgramChange::Edited(edited)) => {
+            Expansion::Succeeded(ProgramChange::Edited(edited)) => {
                 self.number += 1;
                 if may_amend && let Some(amendment) = self.try_amendment(edited, inputs) {
                     return Ok(GraphChange::Amended(amendment));
                 }
             }
-            Ok(ProgramChange::Whole) => self.number += 1,
+            Expansion::Succeeded(ProgramChange::Whole) => self.number += 1,
         }
         self.plan_graph(inputs)
     }
@@ -179,16 +189,20 @@ impl Version {
     fn expand_site(&mut self, inputs: &Inputs) -> Result<Expansion, Obstacle> {
         // A plain graph file already is a program.
         if self.source.site.is_none() {
-            return Ok(Ok(ProgramChange::None));
+            return Ok(Expansion::Succeeded(ProgramChange::None));
         }
-        if !inputs.site.complete {
+        // The operator's settings include this host's labels, which select its roles.
+        if !inputs.operator_settings.complete {
             return Err(Obstacle::NeedsLabels);
         }
 
         let is_first_expansion = self.source.is_unexpanded();
         let Inputs { me, facts, outputs, private_outputs, answers, .. } = inputs;
         let values = SiteInputs { me, facts, outputs, private_outputs, answers, mode: Mode::Usual };
-        let expansion = Arc::make_mut(&mut self.source).expand(values);
+        let expansion = match Arc::make_mut(&mut self.source).expand(values) {
+            Ok(change) => Expansion::Succeeded(change),
+            Err(findings) => Expansion::Failed(findings),
+        };
 
         // Most queries are answered within milliseconds. If a role has no earlier result to fall
         // back on, a short wait is better than a graph without that role.
@@ -227,7 +241,7 @@ impl Version {
             program: &self.source.program,
             version: self.number,
             me: &inputs.me,
-            site: &inputs.site,
+            site: &inputs.operator_settings,
             exports: &inputs.usable_exports().exports,
             known: self.known_exports(inputs),
             overrides: &inputs.options.overrides,
@@ -256,8 +270,8 @@ impl Version {
     /// Tells the planner which exports are still on their way, from this host or from others.
     fn update_awaited_exports(&mut self, inputs: &Inputs) {
         // A dry run publishes nothing, so it must not wait for its own exports.
-        let is_program_new = !self.planner.is_of(self.number, &inputs.me);
-        if is_program_new && !inputs.options.overrides.noop {
+        let is_already_planned = self.planner.is_of(self.number, &inputs.me);
+        if !is_already_planned && !inputs.options.overrides.noop {
             self.own_exports.declare(&self.source.program, &inputs.me);
         }
 
@@ -267,7 +281,8 @@ impl Version {
         self.planner.set_awaited(awaited);
     }
 
-    /// Whether this host knows all exports that the program could collect: now, or at least once.
+    /// Whether this host has read all exports that the program could collect. During an outage of
+    /// the store, for example, it has read them `once`, but does not know them `now`.
     fn known_exports(&self, inputs: &Inputs) -> KnownExports {
         let view = inputs.usable_exports();
         let is_covered = view.covers(&inputs.interest(self.source.program.collect.clone()));

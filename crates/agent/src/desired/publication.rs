@@ -103,22 +103,22 @@ impl Publication {
         versions
     }
 
-    pub(super) fn delays(&self, own: &OwnExport) -> bool {
+    pub(super) fn is_delayed(&self, own: &OwnExport) -> bool {
         self.offers.get(&own.export.address) == Some(&Offer::Keep)
             || own.awaits.as_ref().is_some_and(|id| self.delayed.contains_key(id))
     }
 
-    pub(super) fn withholds(&self, own: &OwnExport) -> bool {
+    pub(super) fn is_withheld(&self, own: &OwnExport) -> bool {
         self.offers.get(&own.export.address) == Some(&Offer::Withdraw)
     }
 
-    pub(super) fn has_refused(&self, own: &OwnExport) -> bool {
+    pub(super) fn was_rejected(&self, own: &OwnExport) -> bool {
         self.published.refused.contains(&own.export.address)
     }
 }
 
 impl Desired {
-    pub(super) fn publish_after_run(&mut self) {
+    pub(super) fn schedule_publication(&mut self) {
         // A run of the new graph must not release an old export, which may lack a new `seal`.
         self.publication.delayed.clear();
         // The gate has not seen the new graph, which may restart the service first.
@@ -163,9 +163,9 @@ impl Desired {
         if !self.active.has_graph() {
             return;
         }
-        let Inputs { me, site, .. } = &self.inputs;
+        let Inputs { me, operator_settings, .. } = &self.inputs;
         let source = &self.active.source;
-        let wanted = desired::exports(&source.program, me, &site.policy);
+        let wanted = desired::exports(&source.program, me, &operator_settings.policy);
         if !wanted.is_empty() {
             for spec in &source.program.resources {
                 if let Some(text) = spec.export_surprises(me).into_iter().next() {
@@ -206,7 +206,7 @@ impl Desired {
         }
 
         // Before the policy is known, a forbidden export could reach the store.
-        if site.complete && publication.wanted.as_ref() != Some(&wanted) {
+        if operator_settings.complete && publication.wanted.as_ref() != Some(&wanted) {
             publication.wanted = Some(wanted.clone());
             self.effects.push_back(Effect::Publish(wanted));
         }

@@ -51,7 +51,8 @@ fn set_role(desired: &mut Desired, role: &str) {
 }
 
 fn offer(desired: &mut Desired, text: &str) {
-    desired.offer(change_to(Path::new("/g.yaml"), text.to_owned(), desired.source()).unwrap());
+    desired
+        .offer_source(change_to(Path::new("/g.yaml"), text.to_owned(), desired.source()).unwrap());
 }
 
 /// Offers a program in mcl that reads the file at `path`.
@@ -69,7 +70,7 @@ fn deployed(path: &str, text: &str) -> Arc<DeployedFiles> {
 
 fn offer_site(desired: &mut Desired, source: Source) {
     let site = LoadedSite::new(source.into(), Secrets::Decrypted(Arc::default()), Vec::new());
-    desired.offer(FileChange::Whole(ParsedFile::of_site(site), String::new()));
+    desired.offer_source(FileChange::Whole(ParsedFile::of_site(site), String::new()));
 }
 
 fn answer(desired: &mut Desired, path: &str) {
@@ -136,7 +137,7 @@ fn host_withdraws_nothing_until_it_knows_its_deploy() {
     for (is_fallback, expected) in [(true, vec![WantedExport::all_others()]), (false, Vec::new())] {
         let mut nothing = ParsedFile::empty();
         nothing.history = Arc::new(History { is_fallback, ..History::default() });
-        desired.offer(FileChange::Whole(nothing, String::new()));
+        desired.offer_source(FileChange::Whole(nothing, String::new()));
 
         let mut published = None;
         while let Some(effect) = desired.next_effect(Duration::ZERO, &engine) {

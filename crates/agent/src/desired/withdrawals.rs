@@ -24,7 +24,7 @@ impl Desired {
         let known = &self.withdrawals;
         if !Arc::ptr_eq(&known.by_deploys, &withdrawn) || known.deploy != self.running_deploy() {
             self.withdrawals.by_deploys = withdrawn;
-            self.join_withdrawals();
+            self.recompute_withdrawn_exports();
         }
     }
 
@@ -33,17 +33,18 @@ impl Desired {
     }
 
     /// Call this when the deploys or the settings of the cluster have changed.
-    pub(super) fn join_withdrawals(&mut self) {
-        let site = &self.inputs.site;
+    pub(super) fn recompute_withdrawn_exports(&mut self) {
+        let operator_settings = &self.inputs.operator_settings;
         let mut settings = DefaultHasher::new();
-        (site.complete, site.policy_revision).hash(&mut settings);
-        for (host, info) in &site.hosts {
+        (operator_settings.complete, operator_settings.policy_revision).hash(&mut settings);
+        for (host, info) in &operator_settings.hosts {
             (host, &info.labels, &info.former_labels).hash(&mut settings);
         }
         self.withdrawals.settings_digest = settings.finish();
         self.withdrawals.deploy = self.running_deploy();
 
-        let all = site.withdrawn(&self.withdrawals.by_deploys, self.withdrawals.deploy);
+        let all =
+            operator_settings.withdrawn(&self.withdrawals.by_deploys, self.withdrawals.deploy);
         if all != *self.withdrawals.all {
             self.withdrawals.all = Arc::new(all);
             self.active.planner.set_withdrawn(self.withdrawals.all.clone());

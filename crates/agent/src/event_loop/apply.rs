@@ -4,7 +4,10 @@
 //! I/O. It answers with *effects*: instructions such as "save this file" or "run this graph".
 //! [`Agent::apply_desired`] carries them out, and so hands each new graph to the executor.
 //!
-//! A graph is *whole* if it includes everything that this host collects from other hosts.
+//! A graph is *whole* once it includes everything that this host collects from other hosts.
+//!
+//! When a resource leaves the site, an *undo* can revert its changes, which the *ledger* has
+//! recorded. The executor runs the graph from `Desired` together with the undos that are due.
 
 use std::sync::Arc;
 
@@ -12,7 +15,7 @@ use tokio::time::timeout_at;
 
 use super::Agent;
 use crate::deploys::Prepared;
-use crate::desired::{Effect, Message, Run};
+use crate::desired::{ChangeScope, Effect, Message, Run};
 use crate::exchange::operator_settings::writable_store;
 use crate::graph_file::read::FileChange;
 use crate::graph_file::{AfterRead, Loaded, log_failed_reload, warn_each};
@@ -23,7 +26,7 @@ use quorate_engine::scheduler::Event;
 #[derive(Default)]
 struct DeferredWork {
     /// Puppet must compile its catalog again, because the collected exports have changed.
-    needs_catalog: bool,
+    needs_new_catalog: bool,
     /// The site may have been expanded again, and may read other files and values.
     has_expanded: bool,
 }
@@ -31,7 +34,7 @@ struct DeferredWork {
 impl Agent {
     /// Carries out all effects of the inputs so far.
     pub(super) async fn apply_desired(&mut self) {
-        self.take_withdrawals();
+        self.update_withdrawn_exports();
         if !self.desired.has_work() {
             return;
         }
@@ -43,25 +46,26 @@ impl Agent {
         let start = self.executor.clock.start;
         let mut deferred = DeferredWork::default();
         while let Some(effect) = self.desired.next_effect(start.elapsed(), &self.executor.engine) {
-            // The effect may start a resource whose export waits for that start.
-            self.executor.report_starts(self.desired.has_delayed_exports());
+            // An export with `export: true` is delayed until its resource starts to run, and the
+            // effect may start that resource.
+            self.executor.set_tracks_starts(self.desired.has_delayed_exports());
             self.carry_out_effect(effect, &mut deferred).await;
         }
-        self.executor.report_starts(self.desired.has_delayed_exports());
+        self.executor.set_tracks_starts(self.desired.has_delayed_exports());
 
-        if deferred.needs_catalog {
+        if deferred.needs_new_catalog {
             self.compile_catalog_again().await;
         }
         if deferred.has_expanded {
-            self.forget_old_senders();
+            self.forget_removed_value_senders();
             self.watch_site_files().await;
         }
     }
 
     /// Applies a deploy that has arrived from the store.
-    pub(super) async fn take_deploy(&mut self, prepared: Prepared) {
+    pub(super) async fn apply_deploy(&mut self, prepared: Prepared) {
         if let Some(deploys) = &mut self.deploys
-            && let Some(loaded) = deploys.tries(prepared)
+            && let Some(loaded) = deploys.begin_attempt(prepared)
         {
             let change = loaded.map(|(source, warnings)| FileChange::Whole(source, warnings));
             self.apply_source(change).await;
@@ -69,7 +73,7 @@ impl Agent {
     }
 
     /// Applies the result of reading the graph file.
-    pub(super) async fn take_file(&mut self, loaded: Loaded) {
+    pub(super) async fn apply_graph_file(&mut self, loaded: Loaded) {
         // The toolkit can ask the agent to give up its graph file and to follow deploys instead.
         let handover = &mut self.graph_file.handover;
         let is_confirmed = handover.as_ref().is_some_and(|handover| handover.confirm());
@@ -81,24 +85,24 @@ impl Agent {
         self.apply_source(loaded).await;
 
         // Another edit, or a request to retry, may have arrived during the read.
-        match self.graph_file.read.ended() {
+        match self.graph_file.read.finish_read() {
             AfterRead::ReadAgain => self.graph_file.read_again(self.desired.source()),
-            AfterRead::Revive => self.feed(Event::Revive).await,
+            AfterRead::RetryFailed => self.feed(Event::Revive).await,
             AfterRead::Nothing => {}
         }
     }
 
     async fn apply_source(&mut self, loaded: Loaded) {
         match loaded {
-            Ok(change) => self.desired.offer(change),
-            Err(refused) => self.desired.refuse(refused),
+            Ok(change) => self.desired.offer_source(change),
+            Err(refused) => self.desired.set_unreadable_source(refused),
         }
         self.apply_desired().await;
     }
 
     /// Applies the newest labels and export policy.
-    pub(super) async fn take_operator_settings(&mut self) {
-        let settings = self.exchange.sites.borrow_and_update().clone();
+    pub(super) async fn apply_operator_settings(&mut self) {
+        let settings = self.exchange.operator_settings.borrow_and_update().clone();
         let host = &self.settings.host;
         self.executor.surroundings.store = writable_store(&self.store, &settings, host);
         if settings.complete {
@@ -107,18 +111,18 @@ impl Agent {
         }
 
         self.desired.set_operator_settings(settings);
-        self.exports_changed().await;
+        self.apply_newest_exports().await;
     }
 
     /// Applies the newest exports of all hosts.
-    pub(super) async fn exports_changed(&mut self) {
+    pub(super) async fn apply_newest_exports(&mut self) {
         self.desired.set_exports(self.exchange.take_exports());
         self.apply_desired().await;
     }
 
     async fn carry_out_effect(&mut self, effect: Effect, deferred: &mut DeferredWork) {
         match effect {
-            Effect::Ask(queries) => {
+            Effect::FollowQueries(queries) => {
                 self.live.start(&queries);
                 self.live.keep_only(&queries);
                 deferred.has_expanded = true;
@@ -133,7 +137,7 @@ impl Agent {
                 self.exchange.tasks.follower.interest.send_replace(Some(interest));
             }
             Effect::OfferToPuppet(worker, exports) => {
-                deferred.needs_catalog |= worker.offer(exports);
+                deferred.needs_new_catalog |= worker.offer(exports);
             }
             Effect::Save(file, content) => {
                 state_files::save(&self.state_dir, file, content, &mut self.desired).await;
@@ -142,7 +146,9 @@ impl Agent {
             Effect::Publish(wanted) => {
                 self.exchange.tasks.publish.send_replace(Some(wanted));
             }
-            Effect::Reviewed { has_become_whole } => self.update_wholeness(has_become_whole).await,
+            Effect::WholenessChecked { has_become_whole } => {
+                self.update_wholeness(has_become_whole).await
+            }
             Effect::Accepted => {
                 self.graph_file.restart_read(self.desired.source());
                 if let Some(deploys) = &mut self.deploys {
@@ -161,43 +167,59 @@ impl Agent {
 
     /// Hands a graph to the executor, unless that graph is already running.
     async fn run_graph(&mut self, run: Run) {
-        self.declare_backends(&run);
-        self.note_forgotten(&run);
+        // An export with `while` is published only while its service is healthy, so the services
+        // must know these exports before the graph runs.
+        self.declare_health_gated_exports(&run);
+        // The status reports the resources that leave the graph without an undo.
+        self.record_abandoned_resources(&run);
 
         let has_removals = !run.removals.is_empty();
-        self.executor.report_removals(run.removals);
-        self.executor.surroundings.is_graph_sure = self.desired.is_sure();
-        // The engine must know about missing exports before it can converge on the graph.
-        self.report_completeness().await;
-        self.executor.surroundings.is_graph_whole = self.desired.is_whole();
+        self.executor.set_awaited_removals(run.removals);
+        self.announce_missing_exports().await;
         self.executor.engine.place_rules(run.rules);
 
         let has_graph = self.executor.running.graph_number > 0;
-        let may_change_local = run.only_collected.is_none();
-        if has_graph && Arc::ptr_eq(&run.graph, self.base_graph()) {
+        let may_change_local = matches!(run.scope, ChangeScope::AnyResource);
+        if has_graph && Arc::ptr_eq(&run.graph, self.running_graph_without_undos()) {
             self.keep_running_graph(may_change_local).await;
             return;
         }
 
+        // The values of encrypted exports must be known as secrets before a run can log them.
         if run.may_change_exports {
-            self.keep_collected_secrets();
+            self.register_collected_secrets();
             if may_change_local {
-                self.keep_exported_secrets();
+                self.register_exported_secrets();
             }
         }
 
-        // The ledger must see a removal, or it would later undo the removed resource too.
-        match run.only_collected {
-            Some(changed) if !has_removals && self.spares_undos(&run.graph, &changed) => {
-                self.run_without_undos(run.graph).await;
-            }
-            _ => self.run_with_undos(run.graph, !run.may_change_paths).await,
+        // Planning the undos reads the entire ledger, so skip it if possible. But the ledger must
+        // see a removal, or it would later undo the removed resource too.
+        if let ChangeScope::OnlyCollected(changed) = &run.scope
+            && !has_removals
+            && self.can_skip_undo_planning(&run.graph, changed)
+        {
+            self.run_without_undos(run.graph).await;
+        } else {
+            let has_same_resources = !run.may_change_paths;
+            self.run_with_undos(run.graph, has_same_resources).await;
         }
 
         if run.may_change_paths {
-            self.executor.managed_paths_changed().await;
+            self.executor.rerun_path_dependents().await;
         }
         self.publish_started_exports();
+    }
+
+    /// Tells the executor and its engine whether the next graph may lack collected resources. A
+    /// directory with `purge` must not delete their files, and the host must not converge yet.
+    async fn announce_missing_exports(&mut self) {
+        self.executor.surroundings.may_purge_old_files = self.desired.may_purge_old_files();
+        self.report_outside_work().await;
+
+        // This comes last, because the report is an event for the engine, which still has the old
+        // graph. Any run that it starts must not take the old graph for whole.
+        self.executor.surroundings.is_graph_whole = self.desired.is_whole();
     }
 
     /// Updates the services and collect rules, which can change while all resources stay the same.
@@ -205,6 +227,8 @@ impl Agent {
         if may_change_local {
             self.declare_services(&self.executor.running.graph.clone());
         }
+        // The engine adopts new rules with its next event. No new graph follows, so send it the
+        // event of a timer.
         if self.executor.engine.has_new_rules() {
             self.feed(Event::Due).await;
         }
@@ -215,8 +239,8 @@ impl Agent {
         let is_whole = self.desired.is_whole();
         self.executor.surroundings.is_graph_whole = is_whole;
 
-        // A saved refresh may belong to a resource that is still missing from the graph. So it is
-        // dropped only when the graph is both whole and up to date.
+        // The previous agent may have saved a pending refresh, such as a service's restart, for a
+        // resource that is still missing. So drop those only if the graph is whole and up to date.
         let runs_newest = self.executor.running.graph_number > 0 && self.desired.error().is_none();
         if is_whole && runs_newest && self.shutdown.is_running() {
             self.executor.engine.drop_inherited_refreshes();
@@ -224,12 +248,12 @@ impl Agent {
         }
 
         if has_become_whole {
-            self.executor.managed_paths_changed().await;
+            self.executor.rerun_path_dependents().await;
             self.publish_started_exports();
         }
     }
 
-    /// Handles a site that has never expanded to a program on this host.
+    /// Handles a site that has had errors in every expansion for this host, so that nothing runs.
     async fn stop_unless_site_may_recover(&mut self) {
         // A host in a cluster stays in it, and can still get other labels or live values.
         let may_recover = self.settings.cluster.is_some() || self.live.is_used();

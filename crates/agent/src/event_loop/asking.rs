@@ -103,7 +103,9 @@ impl Agent {
     /// The resources whose own fields bring back a state from before quorate.
     fn returns_by_edits(&self) -> Vec<UndoForecast> {
         let mut forecasts = Vec::new();
-        for Vertex { id, fields, .. } in self.base_graph().vertices.values().map(Arc::as_ref) {
+        for Vertex { id, fields, .. } in
+            self.running_graph_without_undos().vertices.values().map(Arc::as_ref)
+        {
             if let Some(undo) = kind::find_undo(id.kind())
                 && let Some(what) = undo.returning_by_edit(fields, &self.executor.safeguards.ledger)
             {
@@ -119,7 +121,11 @@ impl Agent {
     }
 
     fn widenings(&self) -> BTreeMap<String, Vec<String>> {
-        find_widenings(&**self.base_graph(), &self.executor.safeguards.ledger, &self.state_dir)
+        find_widenings(
+            &**self.running_graph_without_undos(),
+            &self.executor.safeguards.ledger,
+            &self.state_dir,
+        )
     }
 
     /// Tells the copies which wider modes are confirmed. Returns those that have waited for that.
@@ -127,7 +133,7 @@ impl Agent {
         let history = &self.desired.source().history;
         let widenings = self.executor.notes.widenings();
         let mut waiting = widenings.take_confirmations(history, &self.undos.confirmed);
-        waiting.retain(|id| self.base_graph().vertices.contains_key(id));
+        waiting.retain(|id| self.running_graph_without_undos().vertices.contains_key(id));
         waiting
     }
 
@@ -191,7 +197,7 @@ impl Agent {
         let asks_about_state = self.confirms() && self.is_new_site();
 
         let mut risks = Vec::new();
-        for vertex in self.base_graph().vertices.values() {
+        for vertex in self.running_graph_without_undos().vertices.values() {
             if vertex.origin != Origin::Local || vertex.meta.noop {
                 continue;
             }
@@ -206,9 +212,13 @@ impl Agent {
 
     /// Checks one resource alone. If that fails, it may change anything.
     async fn would_change(&mut self, vertex: &Vertex) -> bool {
-        let graph = self.base_graph().clone();
+        let graph = self.running_graph_without_undos().clone();
         let managed = PathsInGraph::new(move || graph.managed_paths());
-        let cx = self.executor.surroundings.dry_context(self.base_graph(), &vertex.id, managed);
+        let cx = self.executor.surroundings.dry_context(
+            self.running_graph_without_undos(),
+            &vertex.id,
+            managed,
+        );
         validate::run_apart(vertex.resource.clone(), cx).await != Ok(Outcome::Unchanged)
     }
 }

@@ -58,14 +58,14 @@ impl BusyInputs {
 }
 
 impl Agent {
-    pub(super) fn input_changed(&mut self, input: Input) {
+    pub(super) fn record_input_change(&mut self, input: Input) {
         let (now, inputs) = (self.executor.now(), &mut self.inputs);
         inputs.series.arrives(now, inputs.is_at_work() || inputs.is_waiting());
         inputs.waiting.get_or_insert((now, BTreeSet::new())).1.insert(input);
     }
 
     /// Applies the inputs whose turn has come. Call this after each event.
-    pub(super) async fn take_inputs(&mut self) {
+    pub(super) async fn apply_postponed_inputs(&mut self) {
         if !self.inputs.is_at_work() && !self.inputs.is_waiting() {
             return;
         }
@@ -88,7 +88,7 @@ impl Agent {
             }
             match input {
                 Input::Answers => self.answers_changed().await,
-                Input::Exports => self.exports_changed().await,
+                Input::Exports => self.apply_newest_exports().await,
             }
             if self.executor.running.graph_number != graph_number {
                 self.inputs.affected.extend(self.executor.engine.affected_by_graph().cloned());

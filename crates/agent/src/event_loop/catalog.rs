@@ -16,7 +16,7 @@ impl Agent {
     pub(super) async fn compile_catalog_again(&mut self) {
         if self.desired.source().puppet.is_some() {
             let compiler = catalog::compiler();
-            self.executor.touch_all(|vertex| vertex.id == compiler).await;
+            self.executor.rerun_matching(|vertex| vertex.id == compiler).await;
         }
     }
 
@@ -38,7 +38,7 @@ impl Agent {
                     && !it.resource.is_border()
                     && is_worth_it
             };
-            self.executor.touch_all(is_due).await;
+            self.executor.rerun_matching(is_due).await;
         }
         self.feed(Event::Resume).await;
     }
@@ -84,7 +84,7 @@ impl Agent {
             Err(why) => {
                 run.result = Err(why);
                 if matches!(self.settings.input, Input::Puppet(_)) {
-                    let end = self.shutdown.end(EXIT_FAILED);
+                    let end = self.shutdown.stop_with_code(EXIT_FAILED);
                     self.feed_if_some(end).await;
                 }
             }

@@ -21,7 +21,7 @@ use quorate_protocol::status::State;
 
 impl Agent {
     /// Ignores errors of the replies, because the asker may have gone.
-    pub(super) async fn take_control(&mut self, control: Control) {
+    pub(super) async fn handle_control(&mut self, control: Control) {
         match control {
             Control::OwnStatus(reply) => drop(reply.send(Box::new(self.own_status()))),
             Control::Retry(reply) => {
@@ -37,7 +37,7 @@ impl Agent {
                     |it: &Vertex| !it.resource.acts_each_time() && !it.resource.is_border();
                 let count = self.executor.running.graph.vertices.values().filter(|it| is_check(it));
                 let count = counted(count.count(), "resource");
-                self.executor.touch_all(is_check).await;
+                self.executor.rerun_matching(is_check).await;
                 drop(reply.send(Ok(json!(format!("checking {count} again")))));
             }
             Control::Pause(mut pause, reply) => {
@@ -91,7 +91,7 @@ impl Agent {
         self.pause.awaits_deploy = false;
         let old = self.executor.running.graph.clone();
         let mut left = self.executor.services.held.set_paused(&self.executor.engine, false);
-        self.take_deploy(prepared).await;
+        self.apply_deploy(prepared).await;
 
         // The new graph has started the resources that it has changed.
         let new = &self.executor.running.graph;
@@ -121,7 +121,7 @@ impl Agent {
             private_outputs: self.desired.inputs().private_outputs.clone(),
             facts: self.facts.borrow().clone(),
             answers: self.live.answers(),
-            site: self.desired.inputs().site.clone(),
+            site: self.desired.inputs().operator_settings.clone(),
             running: self.executor.running.graph.clone(),
             unsettled: unsettled.map(|it| it.id.resource.clone()).collect(),
             around: RunSurroundings {

@@ -60,7 +60,7 @@ pub(super) struct Convergence {
 impl Agent {
     /// Tells the engine whether work outside it is still to come, such as the exchange of exports.
     /// The engine starts its convergence timer only after that.
-    pub(super) async fn report_completeness(&mut self) {
+    pub(super) async fn report_outside_work(&mut self) {
         self.note_holdups();
         let has_work = self.holdups.has_outside_work;
         if has_work != self.convergence.engine_expects_work {
@@ -128,7 +128,7 @@ impl Agent {
     /// See [`ConvergenceRecord::final_failures`].
     fn final_failures(&mut self, deploy: Option<u64>) -> Vec<String> {
         if self.convergence.deploy_start.0 != deploy {
-            self.convergence.deploy_start = (deploy, self.executor.now().0);
+            self.convergence.deploy_start = (deploy, self.executor.uptime());
         }
         let engine = &self.executor.engine;
         // An export that is on its way may still cure a failure.
@@ -290,7 +290,7 @@ impl Agent {
             tracing::warn!("converged, but {shortfall}");
         }
         if self.settings.converged.is_some_and(|one| one.exit) {
-            return self.shutdown.end(if is_clean { EXIT_DONE } else { EXIT_PARTIAL });
+            return self.shutdown.stop_with_code(if is_clean { EXIT_DONE } else { EXIT_PARTIAL });
         }
         None
     }

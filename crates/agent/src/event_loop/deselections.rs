@@ -5,7 +5,7 @@ use quorate_engine::undo::Deselections;
 
 impl Agent {
     /// Passes on what the deploys have withdrawn.
-    pub(super) fn take_withdrawals(&mut self) {
+    pub(super) fn update_withdrawn_exports(&mut self) {
         if let Some(deploys) = &self.deploys {
             self.desired.set_withdrawn_by_deploys(deploys.withdrawn());
         }

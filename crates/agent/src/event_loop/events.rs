@@ -1,6 +1,8 @@
 //! Waits for the next event of the agent's loop, and passes it to the responsible component.
 //!
-//! Most handlers only record the news. [`Agent::decide`] acts on it afterwards.
+//! Most handlers only record the news. [`Agent::decide`] acts on it afterwards. Some also *feed*
+//! the engine, which schedules the resources, with an [`Event`] of its own: for example `Stop`, or
+//! `Revive`, which retries the failed resources.
 
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -20,6 +22,7 @@ use crate::switchovers::EndedSwitchover;
 use crate::systemd;
 use quorate_base::deadline::until;
 use quorate_base::events::Cause;
+use quorate_base::store::LeaseId;
 use quorate_base::store::follow::FollowEvent;
 use quorate_base::task;
 use quorate_cluster::ClusterStatus;
@@ -68,7 +71,7 @@ impl LoopEvent {
 impl Agent {
     pub(super) async fn next_event(&mut self) -> LoopEvent {
         let due = self.next_due();
-        let lease = self.executor.services.locker().and_then(|locker| locker.place()?.lease);
+        let lock_lease = self.lock_lease();
 
         // All branches are cancel-safe: an event that is not selected stays for the next round.
         tokio::select! {
@@ -81,7 +84,7 @@ impl Agent {
                 LoopEvent::Answers
             }
             () = cluster_changed(&mut self.cluster) => LoopEvent::Cluster,
-            event = self.locks.next(lease) => LoopEvent::Locks(event),
+            event = self.locks.next(lock_lease) => LoopEvent::Locks(event),
             ended = self.switchovers.next() => LoopEvent::Switchover(ended),
             () = self.shared_jobs.changed() => LoopEvent::MissedStart,
             event = self.online_hosts.next() => LoopEvent::OnlineHosts(event),
@@ -93,6 +96,12 @@ impl Agent {
             () = self.draining.lists.changed() => LoopEvent::Collectors,
             () = until(due) => LoopEvent::Due,
         }
+    }
+
+    /// The lease to keep alive while this host is in the queue for a lock in the store.
+    fn lock_lease(&self) -> Option<LeaseId> {
+        let place_in_queue = self.executor.services.locker()?.place()?;
+        place_in_queue.lease
     }
 
     /// The time when the next timer of any component expires.
@@ -118,52 +127,58 @@ impl Agent {
 
         match event {
             LoopEvent::Executor(event) => self.handle_executor_event(event).await,
-            LoopEvent::FileRead(loaded) => self.take_file(*loaded).await,
+            LoopEvent::FileRead(loaded) => self.apply_graph_file(*loaded).await,
             LoopEvent::Deploy(event) => self.handle_deploy_event(event).await,
             LoopEvent::Exchange(event) => self.handle_exchange_event(event).await,
             LoopEvent::Facts => self.desired.set_facts(self.facts.borrow_and_update().clone()),
-            LoopEvent::Answers => self.input_changed(Input::Answers),
+            LoopEvent::Answers => self.record_input_change(Input::Answers),
             // These events need no handler. They only affect whether the agent has converged, and
             // the loop checks for convergence after every event.
             LoopEvent::Cluster | LoopEvent::Collectors | LoopEvent::MissedStart => {}
             LoopEvent::Locks(event) => self.executor.services.take_lock_event(event),
             LoopEvent::Switchover(EndedSwitchover { service, result }) => {
-                let now = self.executor.now().0;
+                let now = self.executor.uptime();
                 self.executor.services.end_switchover(now, &service, result);
             }
             LoopEvent::OnlineHosts(event) => {
-                self.online_hosts.observe(event, self.executor.now().0)
+                self.online_hosts.observe(event, self.executor.uptime())
             }
             LoopEvent::Request(request) => {
                 if !request.answer.is_closed() {
                     status::answer(self, request);
                 }
             }
-            LoopEvent::Control(control) => self.take_control(control).await,
+            LoopEvent::Control(control) => self.handle_control(control).await,
             LoopEvent::Order(order) => self.handle_order(order).await,
             LoopEvent::Signal(signal) => self.handle_signal(signal).await,
             LoopEvent::Due => self.handle_timers().await,
         }
     }
 
-    /// The cause to report if this event leads to a new graph. `None` keeps the previous cause.
+    /// The cause to report if this event leads to a new graph, so that the journal can say why a
+    /// resource has changed. `None` keeps the previous cause.
     fn cause_of_next_graph(&self, event: &LoopEvent) -> Option<Cause> {
+        if let LoopEvent::Deploy(DeployEvent::Prepared(deploy)) = event {
+            // A resumed deploy is the one that this host ran before the agent started.
+            return Some(if deploy.is_resumed { Cause::Start } else { Cause::Deploy });
+        }
+
+        // A site that still waits, for example for the labels, keeps its cause until it runs.
+        if self.executor.running.graph_number == 0 || self.desired.pending().is_some() {
+            return None;
+        }
+
         match event {
-            LoopEvent::Deploy(DeployEvent::Prepared(deploy)) if deploy.is_resumed => {
-                Some(Cause::Start)
-            }
-            LoopEvent::Deploy(DeployEvent::Prepared(_)) => Some(Cause::Deploy),
-            // A site that has to wait for the labels keeps its cause.
-            _ if self.executor.running.graph_number == 0 || self.desired.pending().is_some() => {
-                None
-            }
             LoopEvent::Locks(_)
             | LoopEvent::Switchover(_)
             | LoopEvent::MissedStart
             | LoopEvent::OnlineHosts(_) => None,
             LoopEvent::FileRead(_) => Some(Cause::Edit),
+            // A run can bring the value of an `output`, which the site reads just like a fact.
             LoopEvent::Answers | LoopEvent::Facts | LoopEvent::Executor(_) => Some(Cause::Fact),
-            LoopEvent::Exchange(ExchangeEvent::Site) => Some(Cause::Label),
+            LoopEvent::Exchange(ExchangeEvent::OperatorSettings) => Some(Cause::Label),
+            // The other events usually change a graph through its exports. For example, a timer or
+            // an operator's command can end the delay of a collect rule.
             _ => Some(Cause::Export),
         }
     }
@@ -196,6 +211,7 @@ impl Agent {
             self.stop_with_failure().await;
         }
 
+        // These collected resources have been removed from the host, so they can leave the graph.
         for id in &news.removed {
             self.executor.causes.input = Cause::Export;
             self.desired.note_removed(id);
@@ -207,7 +223,7 @@ impl Agent {
             DeployEvent::Prepared(deploy) if self.pause.awaits_deploy => {
                 self.resume_with_deploy(*deploy).await;
             }
-            DeployEvent::Prepared(deploy) => self.take_deploy(*deploy).await,
+            DeployEvent::Prepared(deploy) => self.apply_deploy(*deploy).await,
             DeployEvent::CaughtUp => self.resume_with_same_deploy().await,
             // These events only affect whether the agent has converged.
             DeployEvent::Saved | DeployEvent::RolledBack(_) => {}
@@ -216,8 +232,8 @@ impl Agent {
 
     async fn handle_exchange_event(&mut self, event: ExchangeEvent) {
         match event {
-            ExchangeEvent::Exports => self.input_changed(Input::Exports),
-            ExchangeEvent::Site => self.take_operator_settings().await,
+            ExchangeEvent::Exports => self.record_input_change(Input::Exports),
+            ExchangeEvent::OperatorSettings => self.apply_operator_settings().await,
             ExchangeEvent::Published => {
                 self.desired.set_published(self.exchange.tasks.published.borrow().clone());
             }
@@ -226,10 +242,12 @@ impl Agent {
 
     async fn handle_order(&mut self, order: AgentOrder) {
         let stop = match order {
-            AgentOrder::Leave => self.shutdown.ordered(),
-            AgentOrder::Fail => self.shutdown.end(EXIT_FAILED),
-            restart if self.shutdown.is_running() => Some(self.shutdown.restart_for(restart)),
-            _ => {
+            AgentOrder::Leave => self.shutdown.stop_on_request(),
+            AgentOrder::Fail => self.shutdown.stop_with_code(EXIT_FAILED),
+            AgentOrder::Restart | AgentOrder::Recover { .. } if self.shutdown.is_running() => {
+                Some(self.shutdown.restart_for(order))
+            }
+            AgentOrder::Restart | AgentOrder::Recover { .. } => {
                 tracing::info!("ignoring a request to restart: the agent is already stopping");
                 None
             }
@@ -242,11 +260,13 @@ impl Agent {
             SignalMeaning::End(signal) => {
                 // systemd kills a service that takes too long to stop.
                 if systemd::is_service() {
-                    systemd::ask_for_time();
+                    systemd::extend_stop_timeout();
+                    // A resource's `systemctl` may wait for the agent's own stop, which in turn
+                    // waits for that resource. This task ends such a `systemctl`.
                     task::spawn(quorate_machine::systemd::end_waits_for_the_agent());
                     self.shutdown.limit_wait(Instant::now() + systemd::LONGEST_WAIT);
                 }
-                let stop = self.shutdown.signal(signal);
+                let stop = self.shutdown.handle_signal(signal);
                 self.feed_if_some(stop).await;
             }
             SignalMeaning::Reload => {
@@ -272,7 +292,8 @@ impl Agent {
 
         // If the file is being read, the resources are retried afterwards, in their new version.
         self.graph_file.read_again(self.desired.source());
-        if !self.graph_file.revives_after_read() {
+        let is_retry_scheduled = self.graph_file.schedule_retry_after_read();
+        if !is_retry_scheduled {
             self.feed(Event::Revive).await;
         }
     }
@@ -286,7 +307,7 @@ impl Agent {
         let uptime = now - self.executor.clock.start;
         if self.desired.next_due().is_some_and(|due| due <= uptime) {
             self.desired.handle_timers(uptime);
-            self.exports_changed().await;
+            self.apply_newest_exports().await;
         }
 
         if self.pause.ends.is_some_and(|end| end <= now) {
@@ -301,11 +322,11 @@ impl Agent {
     async fn enforce_time_limits(&mut self, now: Instant) {
         match self.shutdown.limit_reached(now) {
             Some(TimeLimit::MaxRuntime) => {
-                let stop = self.shutdown.out_of_time(now);
+                let stop = self.shutdown.stop_at_max_runtime(now);
                 self.feed_if_some(stop).await;
             }
             Some(TimeLimit::Stop) => {
-                let hurry = self.shutdown.waited_too_long(now);
+                let hurry = self.shutdown.cancel_overdue_runs(now);
                 self.feed(hurry).await;
             }
             Some(TimeLimit::Runs) => self.executor.abandon_runs(),

@@ -19,7 +19,7 @@ use quorate_site::expand::OUTPUT;
 const FOREIGN_BYTES_MIN: usize = 8;
 
 impl Agent {
-    pub(super) fn forget_old_senders(&mut self) {
+    pub(super) fn forget_removed_value_senders(&mut self) {
         let vertices = &self.executor.running.graph.vertices;
         self.live.keep_senders(|name| vertices.contains_key(&ResourceId::new(VALUE, name)));
     }

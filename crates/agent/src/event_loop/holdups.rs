@@ -152,7 +152,7 @@ impl Agent {
                 continue;
             }
             self.holdups.has_outside_work |= holdup.delay() == Delay::OutsideEngine;
-            self.holdups.since[holdup as usize].get_or_insert_with(|| self.executor.now().0);
+            self.holdups.since[holdup as usize].get_or_insert_with(|| self.executor.uptime());
         }
     }
 
@@ -178,7 +178,7 @@ impl Agent {
                 continue;
             }
 
-            let since = noted.unwrap_or_else(|| self.executor.now().0);
+            let since = noted.unwrap_or_else(|| self.executor.uptime());
             for mut reason in self.explain(holdup, since) {
                 reason.delays = holdup.delay() != Delay::None;
                 all.push(reason);

@@ -5,6 +5,9 @@
 //! and the services and undos follow. Finally, the agent reports whether the host has *converged*,
 //! which means that nothing is running or pending.
 //!
+//! The *engine* is the part of the executor that schedules the resources. An *undo* reverts a
+//! resource that has left the site.
+//!
 //! Only the files of this folder see the whole agent. Each has the handlers of one subject. The
 //! components in the folder above know neither the agent nor its loop.
 
@@ -88,7 +91,9 @@ struct Agent {
 
     /// Answers the queries of mcl programs.
     live: Live,
+    /// Reads the site from the disk.
     graph_file: GraphFile,
+    /// Publishes this host's exports, and follows those of other hosts.
     exchange: Exchange,
     /// Watches the store for new deploys. Set only if the agent is in a cluster and has no graph
     /// file of its own.
@@ -97,21 +102,31 @@ struct Agent {
     inputs: BusyInputs,
     /// Decides which graph runs.
     desired: Desired,
+    /// Reverts the resources that have left the site.
     undos: Undos,
+    /// The locks in the store, with which services take turns in a rolling restart.
     locks: Locks,
+    /// The state of the health checks, as it was last saved for the next agent.
     saved_probes: probe_memory::ProbeMemory,
+    /// Guards against changes that would break the agent's own systemd service.
     own_service: Arc<OwnService>,
     /// Runs the graph.
     executor: Executor,
+    /// Learns when the collecting hosts have dropped a service's exports, so that it can stop.
     draining: services::Draining,
+    /// Runs the switchovers that the services ask for.
     switchovers: Switchovers,
+    /// Runs the `cron` jobs that have a `lock`.
     shared_jobs: SharedJobs,
+    /// The reasons why a change is waiting on this host.
     holdups: holdups::Holdups,
+    /// The resources that have left the graph without an undo.
     forgotten: verdict::Forgotten,
     online_hosts: OnlineHosts,
     convergence: Convergence,
     shutdown: Shutdown,
     shutdown_hook: ShutdownHook,
+    /// The operators' queries and commands.
     requests: Requests,
 
     signals: Signals,
@@ -128,7 +143,7 @@ impl Agent {
 
         let mut events_since_yield = 0;
         while !self.executor.has_stopped() && self.shutdown.stage != ShutdownStage::Killed {
-            // Save first, because the locker may send a request to the store during the wait.
+            // Save first, because a request for a lock may be sent to the store during the wait.
             self.save_locks().await;
             self.save_probes().await;
 
@@ -149,38 +164,39 @@ impl Agent {
         }
 
         if self.executor.has_stopped() {
-            self.end_undos();
+            self.save_final_undo_state();
         }
     }
 
     /// Restores the probes and the pause of the previous agent, and applies the first graph.
     async fn start_first_graph(&mut self) {
-        self.recall_probes();
+        self.restore_probes();
         self.executor.set_paused(self.pause.ends.is_some()).await;
 
-        if self.exchange.knows_site_within(self.desired.program(), FIRST_LABELS_TIMEOUT).await {
-            self.take_operator_settings().await;
+        if self.exchange.wait_for_labels(self.desired.program(), FIRST_LABELS_TIMEOUT).await {
+            self.apply_operator_settings().await;
         }
         self.apply_desired().await;
 
         // Until the agent has a graph, it must not count as converged.
-        self.report_completeness().await;
+        self.report_outside_work().await;
     }
 
     /// Lets each component act on the last event. Each reads what those before it have decided.
     async fn decide(&mut self) {
-        // First the graph. Inputs that change often wait until the engine has the others.
+        // The graph comes first. Exports and live values can change very often, so they are
+        // postponed until the engine has the other inputs.
         self.apply_desired().await;
-        self.take_inputs().await;
+        self.apply_postponed_inputs().await;
 
         // The services judge the runs of that graph, and say which exports may be published.
         self.review_services().await;
 
         // A host that collects its own exports gets a new graph from that answer.
-        self.desired.review_own_exports(&self.executor.engine);
+        self.desired.stop_waiting_for_stuck_exports(&self.executor.engine);
         self.apply_desired().await;
 
-        // An undo needs the final graph, and waits for a held change.
+        // The undos need the final graph, and wait while the services hold a change back.
         self.review_undos().await;
         self.update_shutdown_hook();
         if !self.settings.noop {
@@ -191,11 +207,11 @@ impl Agent {
     /// Reports the host's progress. This comes last, because any decision can add work.
     async fn report(&mut self) {
         // A disk sync that begins here counts as work too, so it precedes the reports.
-        self.executor.sync_at_rest();
+        self.executor.sync_disks_if_idle();
         self.report_deploy_activity();
 
         // The engine converges only once it knows that no work is left outside it.
-        self.report_completeness().await;
+        self.report_outside_work().await;
         let stop = self.log_convergence();
         self.feed_if_some(stop).await;
         self.publish_convergence();
@@ -215,7 +231,7 @@ impl Agent {
 
     /// Begins the shutdown, after which the agent exits with an error.
     async fn stop_with_failure(&mut self) {
-        let stop = self.shutdown.end(EXIT_FAILED);
+        let stop = self.shutdown.stop_with_code(EXIT_FAILED);
         self.feed_if_some(stop).await;
     }
 
@@ -231,9 +247,9 @@ impl Agent {
             return;
         }
 
-        let ready: Vec<usize> =
+        let export_indexes: Vec<usize> =
             started.iter().filter_map(|id| self.desired.note_started(id)).collect();
-        self.exchange.release(&ready);
-        self.executor.report_starts(self.desired.has_delayed_exports());
+        self.exchange.release_delayed_exports(&export_indexes);
+        self.executor.set_tracks_starts(self.desired.has_delayed_exports());
     }
 }

@@ -27,7 +27,7 @@ struct Saved {
 
 impl Agent {
     /// Without a readable file, each probe starts without a history.
-    pub(super) fn recall_probes(&mut self) {
+    pub(super) fn restore_probes(&mut self) {
         let bytes = std::fs::read(self.state_dir.join(FILE)).unwrap_or_default();
         let Ok(Saved { v: VERSION, probes }) = serde_json::from_slice(&bytes) else { return };
 

@@ -21,7 +21,7 @@ fn keep(owner: &impl std::fmt::Debug, field: &str, value: Option<&Value>) {
 
 impl Agent {
     /// Call this before a new graph runs.
-    pub(super) fn keep_exported_secrets(&mut self) {
+    pub(super) fn register_exported_secrets(&mut self) {
         for spec in &self.desired.program().resources {
             let Some(terms) = spec.export.as_ref().map(|export| &export.terms) else { continue };
             for field in &terms.seal {
@@ -31,7 +31,7 @@ impl Agent {
     }
 
     /// Call this before a graph with new exports runs.
-    pub(super) fn keep_collected_secrets(&mut self) {
+    pub(super) fn register_collected_secrets(&mut self) {
         let before = std::mem::take(&mut self.executor.opened_exports);
         for export in self.exchange.tasks.exports.borrow().exports.iter() {
             if !matches!(export.content, Content::Sealed(_)) {

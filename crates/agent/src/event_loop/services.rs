@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::Agent;
 use super::surroundings::AgentSurroundings;
-use crate::desired::Run;
+use crate::desired::{ChangeScope, Run};
 use crate::drain::Drain;
 use crate::list_watch::ListWatch;
 use quorate_base::events::{Action, Cause, Event, Kind, journal};
@@ -76,11 +76,12 @@ impl Draining {
 
 impl Agent {
     /// Finds the exports with `while`. This must happen before their graph runs.
-    pub(super) fn declare_backends(&mut self, run: &Run) {
+    pub(super) fn declare_health_gated_exports(&mut self, run: &Run) {
         let program = self.desired.program();
         let services = &mut self.executor.services;
         let has_while = || program.resources.iter().any(|it| backends::health_terms(it).is_some());
-        if run.only_collected.is_none() && (!services.gate().is_unused() || has_while()) {
+        let may_change_local = matches!(run.scope, ChangeScope::AnyResource);
+        if may_change_local && (!services.gate().is_unused() || has_while()) {
             let (all, others) = backends::declared(program, &self.desired.inputs().me, &run.graph);
             services.declare_exports(all, others);
         }
@@ -99,7 +100,7 @@ impl Agent {
     pub(super) async fn review_services(&mut self) {
         self.inform_services();
         loop {
-            let now = self.executor.now().0;
+            let now = self.executor.uptime();
             let effects =
                 self.with_services(|services, engine, around| services.review(now, engine, around));
             let exports = self.executor.services.watched_exports();

@@ -253,13 +253,17 @@ fn listen(
     store: &Arc<dyn Store>,
     state_dir: &Path,
     changed: watch::Receiver<u64>,
-    granted: &watch::Receiver<Arc<OperatorSettings>>,
+    operator_settings: &watch::Receiver<Arc<OperatorSettings>>,
     is_voter: &watch::Receiver<bool>,
 ) -> Result<(Socket, watch::Receiver<Reports>), Refusal> {
-    let (cluster, granted) = (membership.operator(), granted.clone());
+    let (cluster, operator_settings) = (membership.operator(), operator_settings.clone());
     let (convergence, heard) = watch::channel(Reports::default());
-    let requests =
-        SettingsRequests { store: store.clone(), cluster: cluster.clone(), granted, convergence };
+    let requests = SettingsRequests {
+        store: store.clone(),
+        cluster: cluster.clone(),
+        granted: operator_settings,
+        convergence,
+    };
     operator_settings::keep_permissions(requests.clone(), is_voter.clone());
     if cluster.is_some() {
         exchange::moves::start(store.clone(), is_voter.clone());
@@ -371,14 +375,21 @@ impl RunningAgent {
             state_files::prepare(&state_dir);
         }
         let trust = exchange::Trust::default();
-        let granted = operator_settings::start(&store, membership.operator(), &state_dir, &trust);
+        let operator_settings =
+            operator_settings::start(&store, membership.operator(), &state_dir, &trust);
         let is_voter = membership.is_voter();
         let (socket, heard) =
-            listen(&membership, &store, &state_dir, changed, &granted, &is_voter)?;
+            listen(&membership, &store, &state_dir, changed, &operator_settings, &is_voter)?;
         let (signals, keys) = (signals()?, follow_keys(store.clone()));
         let noop = settings.noop;
         let files = watching.watches.file_watcher();
-        let facts = crate::facts::start(store.clone(), host.clone(), noop, granted.clone(), files);
+        let facts = crate::facts::start(
+            store.clone(),
+            host.clone(),
+            noop,
+            operator_settings.clone(),
+            files,
+        );
         let needs_digest =
             if settings.cluster.is_some() { is_voter } else { watch::channel(true).1 };
         let tasks = exchange::start(
@@ -386,7 +397,7 @@ impl RunningAgent {
             host.clone(),
             state_dir.clone(),
             noop,
-            granted.clone(),
+            operator_settings.clone(),
             exchange::ClusterInputs { name_claim: membership.name_claim(&settings), needs_digest },
             trust,
         );
@@ -407,7 +418,7 @@ impl RunningAgent {
             state_dir: state_dir.clone(),
             store: store.clone(),
             is_graph_whole: true,
-            is_graph_sure: false,
+            may_purge_old_files: false,
         };
         let live = Live::new(live::Sources {
             host: host.clone(),
@@ -415,7 +426,7 @@ impl RunningAgent {
             files: watches.file_watcher(),
             store: store.clone(),
             exports: tasks.exports.clone(),
-            site: granted.clone(),
+            site: operator_settings.clone(),
         });
         let mut executor = Executor::new(&settings, watches, sources, surroundings, ledger);
         executor.trial_runs.checks = deploys.as_ref().map(|deploys| deploys.checks.clone());
@@ -444,7 +455,7 @@ impl RunningAgent {
             facts,
             live,
             graph_file: GraphFile::new(&settings, extras, handover),
-            exchange: Exchange { tasks, sites: granted, heard },
+            exchange: Exchange { tasks, operator_settings, heard },
             deploys,
             inputs: Default::default(),
             desired: Desired::new(source, inputs, memory),

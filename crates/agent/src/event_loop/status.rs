@@ -67,7 +67,7 @@ fn answer_with_all_exports(
 ) {
     let (store, source) = (agent.store.clone(), Arc::clone(agent.desired.source()));
     let (me, grants) =
-        (agent.desired.inputs().me.clone(), Arc::clone(&agent.desired.inputs().site));
+        (agent.desired.inputs().me.clone(), Arc::clone(&agent.desired.inputs().operator_settings));
     let known = agent.exchange.tasks.exports.borrow().exports.clone();
     let collected = agent.desired.planner().collected().to_vec();
     let delays = agent.desired.planner().delays().to_vec();

@@ -107,6 +107,6 @@ impl HostSurroundings for AgentSurroundings<'_> {
     }
 
     fn is_decommissioned(&self, host: &HostName) -> bool {
-        self.desired.inputs().site.is_decommissioned(host)
+        self.desired.inputs().operator_settings.is_decommissioned(host)
     }
 }

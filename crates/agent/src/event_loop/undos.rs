@@ -26,7 +26,7 @@ use quorate_protocol::status::State;
 
 impl Agent {
     /// The running graph without its undos.
-    pub(super) fn base_graph(&self) -> &Arc<Graph> {
+    pub(super) fn running_graph_without_undos(&self) -> &Arc<Graph> {
         &self.executor.safeguards.owners.graph
     }
 
@@ -164,12 +164,14 @@ impl Agent {
                 Effect::Run(arrangement) => {
                     let graph = self.take_arrangement(arrangement);
                     if is_new_graph || graph != self.executor.running.graph {
-                        self.executor.pass_on_refreshes(&graph);
+                        self.executor.move_refreshes_to_successors(&graph);
                         self.declare_services(&graph);
                         self.start_graph(graph).await;
                     }
                 }
-                Effect::Record(ids) => self.executor.touch_all(|it| ids.contains(&it.id)).await,
+                Effect::Record(ids) => {
+                    self.executor.rerun_matching(|it| ids.contains(&it.id)).await
+                }
                 Effect::Retry(ids) => self.run_again(&ids).await,
                 Effect::Report(report) => record(report),
                 // These are carried out already.
@@ -216,7 +218,9 @@ impl Agent {
             return;
         }
         let history = &self.desired.source().history;
-        if let Err(why) = self.executor.safeguards.guard.take_graph(self.base_graph(), history) {
+        if let Err(why) =
+            self.executor.safeguards.guard.take_graph(self.running_graph_without_undos(), history)
+        {
             tracing::warn!(error = %why, "cannot save which access has been revoked");
         }
     }
@@ -238,15 +242,17 @@ impl Agent {
 
     /// Whether the last plan of the undos also holds for a graph in which only these collected
     /// resources differ. A plan takes a look at the whole ledger.
-    pub(super) fn spares_undos(&self, new: &Graph, changed: &[ResourceId]) -> bool {
+    pub(super) fn can_skip_undo_planning(&self, new: &Graph, changed: &[ResourceId]) -> bool {
         let claims = |graph: &Graph, id: &ResourceId| {
             Some(kind::find_undo(id.kind())?.claims(id, &graph.vertices.get(id)?.fields))
         };
         !self.undos.undoer.has_work()
-            && changed.iter().all(|id| claims(self.base_graph(), id) == claims(new, id))
+            && changed
+                .iter()
+                .all(|id| claims(self.running_graph_without_undos(), id) == claims(new, id))
     }
 
-    /// Runs a graph that [spares the undos](Self::spares_undos).
+    /// Runs a graph that [needs no new plan of the undos](Self::can_skip_undo_planning).
     pub(super) async fn run_without_undos(&mut self, graph: Arc<Graph>) {
         let safeguards = &mut self.executor.safeguards;
         safeguards.owners = Arc::new(safeguards.owners.with_same_edges(graph.clone()));
@@ -260,7 +266,7 @@ impl Agent {
     pub(super) async fn run_with_undos(&mut self, graph: Arc<Graph>, has_same_ids: bool) {
         let owners = self.take_owners(graph.clone());
         if self.executor.running.graph_number == 0 && !self.ask_before_changes().await {
-            let end = self.shutdown.end(EXIT_FAILED);
+            let end = self.shutdown.stop_with_code(EXIT_FAILED);
             return self.feed_if_some(end).await;
         }
         if self.uses_ledger() {
@@ -271,7 +277,7 @@ impl Agent {
 
         self.undos.undoer.skip_plan(owners);
         if !has_same_ids {
-            self.executor.pass_on_refreshes(&graph);
+            self.executor.move_refreshes_to_successors(&graph);
         }
         self.declare_services(&graph);
         self.start_graph(graph).await;
@@ -305,7 +311,7 @@ impl Agent {
         let conditions = self.undo_conditions();
         let is_certain = conditions.certainty() == Certainty::Full;
         if self.undos.undoer.needs_plan(&conditions) {
-            let owners = self.take_owners(self.base_graph().clone());
+            let owners = self.take_owners(self.running_graph_without_undos().clone());
             self.feed_undoer(Event::Changed(Inputs { owners, conditions })).await;
             // Another deploy or a confirmed rollback may leave the graph as it is.
             self.update_guard();
@@ -333,7 +339,7 @@ impl Agent {
         }
     }
 
-    pub(super) fn end_undos(&mut self) {
+    pub(super) fn save_final_undo_state(&mut self) {
         if self.undos.undoer.has_steps() {
             self.decide_and_save(Event::Stopping(self.run_results()));
         }
@@ -356,7 +362,7 @@ impl Agent {
         Preview {
             entries,
             ledger: self.executor.safeguards.ledger.clone(),
-            graph: self.base_graph().clone(),
+            graph: self.running_graph_without_undos().clone(),
             around: self.executor.surroundings.clone(),
         }
     }

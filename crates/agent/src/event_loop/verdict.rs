@@ -96,7 +96,7 @@ impl Agent {
 
     /// Only a voter of a cluster with its own CA can enable authentication.
     fn unprotected(&self) -> Option<HostProblem> {
-        let lacks_choice = self.exchange.sites.borrow().lacks_auth_choice;
+        let lacks_choice = self.exchange.operator_settings.borrow().lacks_auth_choice;
         let cluster = self.own_service.operator.as_ref().filter(|_| lacks_choice)?;
         let text = "authentication is off, so every host can change all others; run `quorate \
                     cluster auth enable`, or `quorate cluster auth disable` to leave it so";
@@ -195,14 +195,14 @@ impl Agent {
     }
 
     /// Notes the resources that the next graph drops. Call this before that graph runs.
-    pub(super) fn note_forgotten(&mut self, run: &Run) {
+    pub(super) fn record_abandoned_resources(&mut self, run: &Run) {
         let removals = std::mem::replace(&mut self.forgotten.removals, run.removals.clone());
         let next = &run.graph;
-        if !run.may_change_paths || Arc::ptr_eq(next, self.base_graph()) {
+        if !run.may_change_paths || Arc::ptr_eq(next, self.running_graph_without_undos()) {
             return;
         }
 
-        let now = self.executor.now().0;
+        let now = self.executor.uptime();
         let deselections = self.deselections();
         let selector = LazyCell::new(|| selector(self.desired.source(), self.desired.planner()));
         let owners = &self.executor.safeguards.owners;

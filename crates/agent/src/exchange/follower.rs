@@ -46,15 +46,15 @@ pub(super) struct Follower {
     /// Sends the exports of all hosts to the agent.
     pub(super) views: watch::Sender<ExportsView>,
     /// Sends this host's own records to the publisher.
-    pub(super) own: watch::Sender<OwnRecords>,
+    pub(super) own_records: watch::Sender<OwnRecords>,
     /// Counts how often an operator has run `quorate collect accept --store`.
     pub(super) accepted: watch::Receiver<u64>,
-    /// Whether to follow all hosts even without a collect rule.
+    /// Whether to follow all hosts even without a collect rule, for the digest of their exports.
     pub(super) needs_digest: watch::Receiver<bool>,
     /// Whether the store is in doubt. The readers of the labels and the policy share this state.
     pub(super) trust: Trust,
     /// The labels of all hosts, and the export policy.
-    pub(super) granted: watch::Receiver<Arc<OperatorSettings>>,
+    pub(super) operator_settings: watch::Receiver<Arc<OperatorSettings>>,
 }
 
 impl Follower {
@@ -80,35 +80,39 @@ impl Follower {
                 // The changes that have arrived during the last disk sync share the next one.
                 _ = sources.queue.recv_many(&mut sources.batch, EVENT_QUEUE_SIZE) => {
                     for WatchEvent { watch, event } in sources.batch.drain(..) {
-                        tracker.take(watch, event, self.store.identity());
+                        tracker.handle_watch_event(watch, event, self.store.identity());
                     }
                 }
                 Some(event) = async { sources.ack_requests.as_mut()?.recv().await } => {
-                    tracker.take_requests(&acks::deployer_prefix(), &event);
+                    tracker.handle_ack_requests(&acks::deployer_prefix(), &event);
                 }
                 Ok(()) = self.interest.changed() => self.update_interest(&mut tracker),
                 Ok(()) = self.needs_digest.changed() => self.update_interest(&mut tracker),
                 Ok(()) = self.wanted.changed() => {
                     tracker.set_wanted(self.wanted.borrow().as_deref().unwrap_or_default());
                 }
-                Ok(()) = self.granted.changed() => tracker.set_operator_settings(&self.granted.borrow()),
+                Ok(()) = self.operator_settings.changed() => {
+                    tracker.set_operator_settings(&self.operator_settings.borrow());
+                }
                 Ok(()) = self.accepted.changed() => self.accept_store(&mut tracker),
                 Ok(()) = sources.verdicts.changed() => {}
                 (digest, content) = sources.downloads.next() => {
                     tracker.roster.add_body(&digest, content);
                 }
-                worked = sources.clock.next() => tracker.count(worked.ok()),
+                uptime = sources.clock.next() => tracker.add_store_uptime(uptime.ok()),
                 () = until(update_due) => {}
                 () = until(save_due) => {}
             }
 
             if let Some(records) = tracker.take_own_records() {
-                self.own.send_replace(records);
+                self.own_records.send_replace(records);
             }
             self.share_doubt(&mut tracker);
             self.save_and_send_view(&mut tracker, file.as_mut(), start).await;
         }
 
+        // Save the exports in use for the next start. Their header names the store and its
+        // revision, and is missing while the store is in doubt.
         if let Some(file) = file
             && let Some(header) = tracker.header(self.store.identity(), unix_now())
         {
@@ -136,8 +140,9 @@ impl Follower {
         if view != ExportsView::default() {
             self.views.send_replace(view);
         }
+        // The other readers compare the store with its last known version too.
         self.trust.set_known(tracker.known);
-        tracker.set_operator_settings(&self.granted.borrow_and_update());
+        tracker.set_operator_settings(&self.operator_settings.borrow_and_update());
         self.update_interest(&mut tracker);
         (tracker, file)
     }
@@ -178,7 +183,7 @@ impl Follower {
         let Some(update) = tracker.update(start.elapsed(), self.store.identity(), unix_now())
         else {
             // The exports stay as they are, but the view may have to report a doubt.
-            self.views.send_if_modified(|view| tracker.show_doubt(view, unix_now()));
+            self.views.send_if_modified(|view| tracker.update_view_doubt(view, unix_now()));
             return;
         };
         self.trust.set_known(tracker.known);
@@ -188,7 +193,7 @@ impl Follower {
             file.save(&tracker.used, &update.changed, update.header.clone()).await;
             save_error = file.failure();
         }
-        self.views.send_if_modified(|view| tracker.show(view, &update, save_error));
+        self.views.send_if_modified(|view| tracker.update_view(view, &update, save_error));
     }
 }
 
@@ -215,7 +220,7 @@ struct Sources {
     verdicts: watch::Receiver<Verdict>,
     /// Downloads the fields of large exports.
     downloads: Fetching,
-    /// Measures for how long the store has been working.
+    /// Counts only while the store works. It measures how long a host has failed to register again.
     clock: StoreClock,
 }
 

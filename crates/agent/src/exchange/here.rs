@@ -14,7 +14,7 @@ use quorate_exchange::exports::convergence::ConvergenceRecord;
 pub(crate) struct Exchange {
     pub(crate) tasks: ExchangeTasks,
     /// The latest site data: host labels, decommissioned hosts and the policy.
-    pub(crate) sites: watch::Receiver<Arc<OperatorSettings>>,
+    pub(crate) operator_settings: watch::Receiver<Arc<OperatorSettings>>,
     /// The convergence records of other hosts.
     pub(crate) heard: watch::Receiver<Reports>,
 }
@@ -25,7 +25,7 @@ pub(crate) enum ExchangeEvent {
     /// The exports of some host have changed.
     Exports,
     /// The site data has changed: host labels, the policy, or the list of decommissioned hosts.
-    Site,
+    OperatorSettings,
     /// The publishing status of this host's own exports has changed.
     Published,
 }
@@ -35,7 +35,7 @@ impl Exchange {
     pub(crate) async fn next(&mut self) -> ExchangeEvent {
         tokio::select! {
             Ok(()) = self.tasks.exports.changed() => ExchangeEvent::Exports,
-            Ok(()) = self.sites.changed() => ExchangeEvent::Site,
+            Ok(()) = self.operator_settings.changed() => ExchangeEvent::OperatorSettings,
             Ok(()) = self.tasks.published.changed() => ExchangeEvent::Published,
             else => std::future::pending().await,
         }
@@ -43,14 +43,10 @@ impl Exchange {
 
     /// Waits up to `patience` for this host's labels, which templates and collect rules need.
     /// Returns true if the labels arrive in time. Without either, returns false at once.
-    pub(crate) async fn knows_site_within(
-        &mut self,
-        program: &Program,
-        patience: Duration,
-    ) -> bool {
+    pub(crate) async fn wait_for_labels(&mut self, program: &Program, patience: Duration) -> bool {
         let needed = program.resources.iter().any(|one| one.fields.contains_key("template"))
             || program.full_rules().next().is_some();
-        let complete = self.sites.wait_for(|site| site.complete);
+        let complete = self.operator_settings.wait_for(|site| site.complete);
         needed && matches!(tokio::time::timeout(patience, complete).await, Ok(Ok(_)))
     }
 
@@ -65,7 +61,7 @@ impl Exchange {
     }
 
     /// Publishes the delayed exports with these indexes.
-    pub(crate) fn release(&self, indexes: &[usize]) {
+    pub(crate) fn release_delayed_exports(&self, indexes: &[usize]) {
         self.tasks.publish.send_if_modified(|wanted| {
             let Some(wanted) = wanted else { return false };
             for index in indexes {

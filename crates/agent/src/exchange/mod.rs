@@ -220,16 +220,16 @@ pub struct ExchangeTasks {
 /// outlives the agent by up to 60 s. An agent that restarts within that time recognizes its ID and
 /// keeps the record. So the host never appears offline.
 ///
-/// The `granted` parameter delivers the host labels and the policy. It also gives the revision at
-/// which etcd authentication was enabled. Before that revision, any client could have forged this
-/// host's data in the store. So the tasks rewrite this host's data if it is older than that
-/// revision.
+/// The `operator_settings` parameter delivers the host labels and the policy. It also gives the
+/// revision at which etcd authentication was enabled. Before that revision, any client could have
+/// forged this host's data in the store. So the tasks rewrite this host's data if it is older than
+/// that revision.
 pub fn start(
     store: Arc<dyn Store>,
     host: HostName,
     state_dir: PathBuf,
     noop: bool,
-    granted: watch::Receiver<Arc<OperatorSettings>>,
+    operator_settings: watch::Receiver<Arc<OperatorSettings>>,
     cluster: ClusterInputs,
     trust: Trust,
 ) -> ExchangeTasks {
@@ -241,7 +241,7 @@ pub fn start(
     let (accept, accepted) = watch::channel(0);
     let (views, exports) = watch::channel(ExportsView::default());
     let (view, published) = watch::channel(PublishView::default());
-    let (own_views, own) = watch::channel(OwnRecords::default());
+    let (own_views, own_records) = watch::channel(OwnRecords::default());
     let (convergence, own_convergence) = watch::channel(None);
     let (seal_key_views, keys) = watch::channel(seal_keys::SealKeys::default());
     let (seals, sealing) = watch::channel(false);
@@ -252,11 +252,11 @@ pub fn start(
             interest: interests,
             wanted: wanted.clone(),
             views,
-            own: own_views,
+            own_records: own_views,
             accepted,
             needs_digest,
             trust,
-            granted: granted.clone(),
+            operator_settings: operator_settings.clone(),
         };
         let me = ThisHost { key: key.clone(), ..ThisHost::new(host.clone()) };
         let cancel = cancel.clone();
@@ -280,9 +280,9 @@ pub fn start(
             name_claim,
             noop,
             wanted,
-            own,
+            own_records,
             own_convergence,
-            granted,
+            operator_settings,
             view,
         };
         publisher.run(sealer, stop, &leave).await;

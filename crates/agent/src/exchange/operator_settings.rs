@@ -48,7 +48,7 @@ pub(crate) fn start(
     state_dir: &Path,
     trust: &Trust,
 ) -> watch::Receiver<Arc<OperatorSettings>> {
-    let (views, granted) = watch::channel(Arc::default());
+    let (views, operator_settings) = watch::channel(Arc::default());
     let (hosts_at, policy_at) = (host_settings::prefix(), policy::key());
     let mut hosts = trust.follow(store, &hosts_at);
     let mut policies = trust.follow(store, &policy_at);
@@ -113,7 +113,7 @@ pub(crate) fn start(
             }
         }
     });
-    granted
+    operator_settings
 }
 
 /// Reads the cache file, so that the agent can start without the store.
@@ -180,19 +180,19 @@ fn auth_since(message: FollowEvent, before: Option<i64>) -> Option<i64> {
 /// permissions.
 pub(crate) fn keep_permissions(requests: SettingsRequests, mut is_voter: watch::Receiver<bool>) {
     let Some(cluster) = requests.cluster.clone() else { return };
-    let mut granted = requests.granted.clone();
-    granted.mark_changed();
+    let mut operator_settings = requests.granted.clone();
+    operator_settings.mark_changed();
     task::spawn(async move {
         // Only voters watch the list of hosts, and only if authentication is enabled. The watch is
         // costly: for each new host, etcd sends an event to every watching agent.
         let (mut hosts, mut before) = (None, None);
         loop {
             tokio::select! {
-                changed = granted.changed() => if changed.is_err() { return },
+                changed = operator_settings.changed() => if changed.is_err() { return },
                 Ok(()) = is_voter.changed() => {}
                 message = next(&mut hosts) => if message.is_none() { return },
             }
-            if granted.borrow().proved.is_none() || !*is_voter.borrow_and_update() {
+            if operator_settings.borrow().proved.is_none() || !*is_voter.borrow_and_update() {
                 hosts = None;
                 continue;
             }
@@ -200,7 +200,7 @@ pub(crate) fn keep_permissions(requests: SettingsRequests, mut is_voter: watch::
             let messages = hosts.get_or_insert_with(followed);
             tokio::time::sleep(CHANGE_DELAY).await;
             while messages.try_recv().is_ok() {}
-            let grants = granted.borrow_and_update().clone();
+            let grants = operator_settings.borrow_and_update().clone();
             if grants.proved.is_none() || !cluster.may_grant() {
                 continue;
             }

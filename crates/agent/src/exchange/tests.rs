@@ -208,12 +208,12 @@ impl Site {
         let folder = self.folder.path().join(folder);
         let store: Arc<dyn Store> = self.store.clone();
         let trust = super::Trust::default();
-        let granted = super::operator_settings::start(&store, None, &folder, &trust);
+        let operator_settings = super::operator_settings::start(&store, None, &folder, &trust);
         let cluster = super::ClusterInputs {
             name_claim: watch::channel(claim).1,
             needs_digest: self.needs_digest.subscribe(),
         };
-        let exchange = start(store, host(name), folder, noop, granted, cluster, trust);
+        let exchange = start(store, host(name), folder, noop, operator_settings, cluster, trust);
         exchange.follower.interest.send_replace(Some(interest(name, &["file"])));
         exchange
     }

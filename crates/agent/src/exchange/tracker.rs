@@ -71,7 +71,7 @@ pub struct OwnRecords {
     /// publisher record.
     pub(super) whole: bool,
     /// This host's exports in the store, and the publisher record that summarizes them.
-    pub(super) own: StoredExports,
+    pub(super) exports: StoredExports,
     /// This host's presence record, which shows that its agent is running.
     pub(super) present: Option<Present>,
     /// Some exports stay published for a set time after this host goes offline. This map holds the
@@ -124,7 +124,7 @@ struct FollowedPrefix {
     since: Option<StoreVersion>,
 }
 
-/// A change that must be on the disk before [`Tracker::show`] gets it.
+/// A change that must be on the disk before [`Tracker::update_view`] gets it.
 pub struct Update {
     pub header: Header,
     pub changed: BTreeSet<Address>,
@@ -328,7 +328,7 @@ impl Tracker {
     }
 
     /// Takes an event of the watch with this number. `store` is the identity of the store.
-    pub fn take(&mut self, number: u64, message: FollowEvent, store: Option<u64>) {
+    pub fn handle_watch_event(&mut self, number: u64, message: FollowEvent, store: Option<u64>) {
         let Some((of, part)) = self.parts.iter_mut().find(|(_, part)| part.number == number) else {
             return;
         };
@@ -361,7 +361,7 @@ impl Tracker {
         }
         let turned = answered != part.answers;
         if of == Followed::Presences {
-            self.take_requests(&prefix, &message);
+            self.handle_ack_requests(&prefix, &message);
         }
         if !of.is_own() {
             match message {
@@ -384,7 +384,7 @@ impl Tracker {
     }
 
     /// Notes the requests for an acknowledgement among the keys below `prefix`.
-    pub(super) fn take_requests(&mut self, prefix: &str, message: &FollowEvent) {
+    pub(super) fn handle_ack_requests(&mut self, prefix: &str, message: &FollowEvent) {
         match message {
             FollowEvent::Reset(all) => self.requests.replace(&self.host, prefix, &all.entries),
             FollowEvent::Changes(batch) => {
@@ -448,7 +448,7 @@ impl Tracker {
     }
 
     /// Notes how long the store has worked. `None` if it has not answered.
-    pub fn count(&mut self, worked: Option<Duration>) {
+    pub fn add_store_uptime(&mut self, worked: Option<Duration>) {
         match worked {
             Some(worked) => self.used.count(worked),
             None => self.has_outage = true,
@@ -473,7 +473,7 @@ impl Tracker {
             presence_revision: revision(Followed::OwnPresence),
             slots: slots.collect::<BTreeMap<_, _>>(),
             whole: self.own.is_complete(&self.host),
-            own: self.own.own(&self.host),
+            exports: self.own.own(&self.host),
             present: self.own.present(&self.host).cloned(),
             lifetimes: self.own.lifetimes(&self.host),
         })
@@ -561,8 +561,8 @@ impl Tracker {
         Some(Update { header, changed: self.used.take_changes() })
     }
 
-    /// Like [`Tracker::show`], if there was no update.
-    pub fn show_doubt(&self, view: &mut ExportsView, unix_time: u64) -> bool {
+    /// Like [`Tracker::update_view`], if there was no update.
+    pub fn update_view_doubt(&self, view: &mut ExportsView, unix_time: u64) -> bool {
         if !self.started || view.doubt == self.doubt {
             return false;
         }
@@ -582,7 +582,12 @@ impl Tracker {
 
     /// Brings the last view up to date, and returns whether it has changed. `unsaved` says why the
     /// update could not be saved.
-    pub fn show(&self, view: &mut ExportsView, update: &Update, unsaved: Option<String>) -> bool {
+    pub fn update_view(
+        &self,
+        view: &mut ExportsView,
+        update: &Update,
+        unsaved: Option<String>,
+    ) -> bool {
         let Update { header, changed } = update;
         let state = if self.is_live() { StoreState::Live } else { StoreState::Stale };
         let mut new = ExportsView {

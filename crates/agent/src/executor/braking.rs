@@ -38,7 +38,12 @@ fn nature(id: &ResourceId, resource: &dyn Resource) -> Nature {
 
 impl Executor {
     pub(crate) fn now(&self) -> Timestamp {
-        Timestamp(self.clock.start.elapsed())
+        Timestamp(self.uptime())
+    }
+
+    /// The time since the agent has started.
+    pub(crate) fn uptime(&self) -> Duration {
+        self.clock.start.elapsed()
     }
 
     /// Gives the event of a watch to the engine, now or when its turn has come.
@@ -53,13 +58,13 @@ impl Executor {
         }
     }
 
-    pub(super) async fn release_events(&mut self) {
+    pub(super) async fn release_braked_events(&mut self) {
         for vertex in self.brake.release(self.now()) {
             self.feed(Event::Touched(vertex)).await;
         }
     }
 
-    pub(super) fn brake_start(
+    pub(super) fn begin_braked_run(
         &mut self,
         vertex: &VertexId,
         is_refresh: bool,
@@ -123,7 +128,7 @@ impl Executor {
     pub(super) async fn wake_followers(&mut self, changed: &VertexId) {
         for follower in self.engine.chosen_after(changed, |it| it.resource.follows_changes()) {
             self.brake.follows(&follower.resource, &changed.resource);
-            self.causes.expect(&follower.resource, Cause::Refresh);
+            self.causes.set_next_cause(&follower.resource, Cause::Refresh);
             self.feed(Event::Touched(follower)).await;
         }
     }

@@ -33,7 +33,7 @@ impl Default for Causes {
 
 impl Causes {
     /// Notes that the current input has led to the graph with this number.
-    pub(super) fn graph(&mut self, graph_number: u64) {
+    pub(super) fn record_graph(&mut self, graph_number: u64) {
         if self.graphs.back().is_none_or(|(_, last)| *last != self.input) {
             self.graphs.push_back((graph_number, self.input));
         }
@@ -41,7 +41,7 @@ impl Causes {
     }
 
     /// Notes why a resource is about to run again.
-    pub(super) fn expect(&mut self, id: &ResourceId, cause: Cause) {
+    pub(super) fn set_next_cause(&mut self, id: &ResourceId, cause: Cause) {
         self.pending.insert(id.clone(), cause);
     }
 
@@ -69,7 +69,7 @@ impl Executor {
     /// Keeps the cause of a first run whose change must wait, for the run that makes it.
     pub(super) fn keep_cause(&mut self, vertex: &VertexId) {
         if matches!(self.engine.past(vertex), Past::Unknown | Past::Replaced) {
-            self.causes.expect(&vertex.resource, self.causes.of_graph(vertex.graph_number));
+            self.causes.set_next_cause(&vertex.resource, self.causes.of_graph(vertex.graph_number));
         }
     }
 
@@ -111,12 +111,12 @@ impl Executor {
                 journal::record(Event { copy, ..event(Action::Changed, format!("{id}: {text}")) });
             }
             (Ok(_), Some(text)) => {
-                self.causes.expect(id, cause);
+                self.causes.set_next_cause(id, cause);
                 journal::record(event(Action::WouldChange, format!("{id}: {text}")));
             }
             (Ok(_), None) => {}
             (Err(why), _) => {
-                self.causes.expect(id, cause);
+                self.causes.set_next_cause(id, cause);
                 journal::record(event(Action::Failed, format!("{id} failed: {why}")));
             }
         }

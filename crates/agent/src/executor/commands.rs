@@ -12,7 +12,7 @@ impl Executor {
             Command::Watch(_) => {}
             Command::Unwatch(vertex) => self.forget_vertex(&vertex).await,
             Command::Run { vertex, run, refresh, received } => {
-                if self.awaited.reports_starts {
+                if self.awaited.tracks_starts {
                     self.awaited.started.push(vertex.resource.clone());
                 }
                 return self.start_or_queue(QueuedRun { vertex, run, refresh, received }).await;
@@ -23,10 +23,10 @@ impl Executor {
             }
             Command::WakeAt(due) => {
                 // If the wake-up time is too far ahead for the clock to represent, set no timer.
-                self.engine_says.wake_at = self.clock.start.checked_add(due.0);
+                self.engine_state.wake_at = self.clock.start.checked_add(due.0);
             }
-            Command::Converged(is_quiet) => self.engine_says.is_quiet = is_quiet,
-            Command::Stopped => self.engine_says.has_stopped = true,
+            Command::Converged(is_quiet) => self.engine_state.is_quiet = is_quiet,
+            Command::Stopped => self.engine_state.has_stopped = true,
         }
         None
     }
@@ -41,9 +41,9 @@ impl Executor {
 
         // A new version of the resource inherits the remaining state.
         if !self.running.graph.vertices.contains_key(&vertex.resource) {
-            self.logged.forget(&vertex.resource);
+            self.logged_results.forget(&vertex.resource);
             self.notes.forget(&vertex.resource);
-            self.failures.forget(&vertex.resource);
+            self.failure_causes.forget(&vertex.resource);
             self.causes.take(&vertex.resource);
         }
     }
@@ -52,7 +52,7 @@ impl Executor {
     fn record_timeout(&mut self, vertex: &VertexId, run: RunId) {
         let timeout = self.engine.vertex(vertex).and_then(|declared| declared.meta.timeout);
         if let Some(timeout) = timeout
-            && !self.engine_says.is_ending
+            && !self.engine_state.is_ending
         {
             self.runs.late.insert(run, timeout);
         }

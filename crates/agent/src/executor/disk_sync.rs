@@ -119,8 +119,8 @@ impl DiskSync {
 
 impl Executor {
     /// Starts a sync if there are changes and the engine has nothing else to do.
-    pub(crate) fn sync_at_rest(&mut self) {
-        let at_rest = !self.engine_says.is_ending && self.engine.is_quiescent();
+    pub(crate) fn sync_disks_if_idle(&mut self) {
+        let at_rest = !self.engine_state.is_ending && self.engine.is_quiescent();
         let Some(disks) = &mut self.disk_sync else { return };
         if let Some(folders) = disks.unsynced.begin(at_rest) {
             disks.task = Some(task::spawn_blocking(move || sync(&folders)));
@@ -128,7 +128,7 @@ impl Executor {
     }
 
     /// Handles the result of a sync.
-    pub(super) fn synced(&mut self, synced: Synced) {
+    pub(super) fn handle_sync_result(&mut self, synced: Synced) {
         if let Err(why) = &synced {
             tracing::error!("not converged: {why}");
             self.news.has_sync_failed = true;

@@ -49,7 +49,7 @@ impl Executor {
         let Some(vertex) = self.engine.vertex(&ended.vertex) else { return false };
         vertex.receives.is_empty()
             && !ended.refreshed
-            && !self.engine_says.is_ending
+            && !self.engine_state.is_ending
             && !self.runs.late.contains_key(&ended.run)
             && self.engine.has_more_work_than(self.prerequisites.parked.runs.len() + 1)
     }

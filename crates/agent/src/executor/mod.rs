@@ -5,7 +5,16 @@
 //! detect drift, and [`starting`] starts runs. A *run* checks one resource and changes it if
 //! needed. Its result comes back through [`Executor::next`], and is the engine's next event.
 //!
-//! A *vertex* is a resource in one version of the graph.
+//! A *vertex* is a resource in one version of the graph. A *refresh* is a run that a change of
+//! another resource has triggered through `notify`, for example to restart a service.
+//!
+//! Work can wait in five ways:
+//!
+//! - *queued*: the thread pool has no room for the run ([`run_queue`]).
+//! - *parked*: another run may still provide a mount or a package for it ([`prerequisites`]).
+//! - *refused*: the run has failed for lack of such a prerequisite, and will be retried.
+//! - *held*: its change must wait for a service's turn, or for the end of a pause ([`holding`]).
+//! - *braked*: the resource runs too often, so its events and runs are delayed ([`braking`]).
 
 mod batch;
 mod braking;
@@ -79,42 +88,60 @@ use quorate_services::HostServices;
 
 /// The running graph, its engine, and everything that its resources need.
 pub(super) struct Executor {
+    // When a resource may run.
     pub(super) engine: Engine,
+    /// Holds back the changes that would interrupt a service before its turn in a rolling restart.
     pub(super) services: HostServices,
     /// Slows down resources that keep triggering each other, or that fight another program.
     pub(super) brake: Brake,
+
+    // The graph and its runs.
     pub(super) running: RunningGraph,
+    /// Detects drift of the resources, and edits of the graph file.
     pub(super) watches: Watches,
+    /// The runs that are queued or in progress.
     pub(super) runs: Runs,
     pub(super) clock: Clock,
+    /// The totals for the metrics.
     pub(super) counters: Counters,
     /// The data that resources need while they run, such as the host name and the store.
     pub(super) surroundings: RunSurroundings,
     /// Why running resources wait.
     pub(super) notes: Notes,
+
+    // What happens before, after and between the runs of a resource.
+    /// Checks the health of each probe, service and job.
     monitors: Monitors,
+    /// Keeps the side effects of a failed change from triggering that change again.
     failed_changes: FailedChanges,
-    failures: retries::Failures,
+    /// Why runs have failed, so that a retry can wait, for example until the disk has room.
+    failure_causes: retries::Failures,
+    /// A *review* asks systemd whether a changed file belongs to a service that nothing refreshes.
     reviews: ChangeReviews,
+    /// The parked and refused runs, and the mounts that they wait for.
     prerequisites: Prerequisites,
-    /// Why each resource runs next.
+    /// Why each resource runs next, for the journal.
     pub(super) causes: Causes,
     /// Backups of replaced content that the agent had not written, such as hand edits.
     pub(super) copies: Copies,
+    /// Makes changes reversible, with the undo ledger and the commands of `validate`.
     pub(super) safeguards: Safeguards,
     /// The runs around which a deploy on trial (commit-confirm) checks the store.
     pub(super) trial_runs: TrialRuns,
-    /// The sealed exports whose values are among the secrets of this host.
+    /// The encrypted exports whose values have been registered as secrets of this host.
     pub(super) opened_exports: BTreeMap<Address, Arc<Export>>,
     /// Whether the agent exits once it has converged. It then makes no default retries.
     is_single_run: bool,
+
+    // Inputs and outputs.
     sources: EventSources,
     /// The values that resources have received through `recv`.
     received: ReceivedValues,
-    logged: LoggedResults,
+    /// The last logged result of each resource, so that the log does not repeat an error.
+    logged_results: LoggedResults,
     /// With `--durable`, tracks the changes that are not on the disks yet.
     pub(super) disk_sync: Option<DiskSync>,
-    engine_says: EngineState,
+    engine_state: EngineState,
     news: ExecutorNews,
     awaited: Awaited,
 }
@@ -159,7 +186,7 @@ struct EngineState {
 #[derive(Default)]
 struct Awaited {
     /// If true, each resource is added to `started` when it starts to run.
-    reports_starts: bool,
+    tracks_starts: bool,
     /// Resources that have started running since the last call of [`Executor::take_started`].
     started: Vec<ResourceId>,
     /// Collected resources that are being removed, because their exports were withdrawn.
@@ -183,7 +210,7 @@ pub(super) struct ExecutorNews {
 /// An event that the executor handles. It comes from this machine, or from a watch on the store.
 pub(super) enum ExecutorEvent {
     RunsEnded(Vec<RunEnd>),
-    /// Runs that have changed files, with the warnings about services that miss the change.
+    /// The reviews of these runs have ended. They warn about services that miss a changed file.
     RunsReviewed(Vec<ReviewedRun>),
     /// Watches have reported possible drift.
     Touched(Vec<WatchEvent>),
@@ -211,7 +238,8 @@ impl Executor {
         let mut engine = Engine::new(Options { converged_after });
         let notes = Notes::default();
 
-        // This comes first, because the next step forgets the interrupted refreshes.
+        // Both steps read the refreshes that the previous agent has left unfinished. The services
+        // come first, because the second step forgets the interrupted ones.
         let services = recall_services(&surroundings.host, &surroundings.state_dir, settings.noop);
         if !settings.noop {
             pending_refreshes::inherit(&mut engine, &notes, &surroundings.state_dir);
@@ -236,20 +264,23 @@ impl Executor {
             monitors: Monitors::new(notes.health()),
             notes,
             failed_changes: FailedChanges::default(),
-            failures: retries::Failures::default(),
+            failure_causes: retries::Failures::default(),
             reviews: ChangeReviews::default(),
             prerequisites: Prerequisites::default(),
             sources,
             received: ReceivedValues::default(),
-            logged: LoggedResults::default(),
+            logged_results: LoggedResults::default(),
             disk_sync: DiskSync::new(settings),
-            engine_says: EngineState::default(),
+            engine_state: EngineState::default(),
             news: ExecutorNews::default(),
             awaited: Awaited::default(),
         }
     }
 
-    /// Replaces the running graph. If resources may leave, call `pass_on_refreshes` first.
+    /// Replaces the running graph.
+    ///
+    /// A resource that leaves the graph loses its pending refresh. So if `graph` may rename a
+    /// resource, call [`Self::move_refreshes_to_successors`] first.
     pub(super) async fn run_graph(&mut self, graph: Arc<Graph>) {
         // Freeing a large graph takes time. Keep the old graph until this function returns, so that
         // the changed resources start first.
@@ -260,16 +291,22 @@ impl Executor {
             .with_copies(move || graph_for_copies.copied_directories());
 
         // The engine starts runs at once, so all other parts must know the graph before it does.
-        self.prerequisites.mounts.expire();
+        self.invalidate_mount_cache();
         self.safeguards.take_graph(&graph);
         self.trial_runs.take_graph(&graph);
         self.monitor_recorded_probes();
         self.services.held.take_graph(&graph);
         self.running.graph_number += 1;
-        self.causes.graph(self.running.graph_number);
+        self.causes.record_graph(self.running.graph_number);
         self.running.since = since_1970();
 
         self.feed(Event::Graph(graph)).await;
+    }
+
+    /// Makes the next run read the mounts and `/etc/fstab` again. Call this whenever new work
+    /// arrives, because either may have changed since the last run.
+    fn invalidate_mount_cache(&mut self) {
+        self.prerequisites.mounts.expire();
     }
 
     /// Sends an event to the engine, and carries out all resulting commands. A command can cause
@@ -294,7 +331,7 @@ impl Executor {
                 queue.extend(self.watch_vertices(&to_watch).await);
             }
 
-            // Once the engine has all events, check the runs that wait for a prerequisite.
+            // Once the engine has all events, check whether the parked runs can start.
             if !self.prerequisites.parked.is_empty() && queue.is_empty() {
                 queue.extend(Box::pin(self.resume_parked()).await);
             }
@@ -306,14 +343,14 @@ impl Executor {
     fn announce_event(&mut self, event: &Event) {
         match event {
             Event::Stop | Event::Hurry => {
-                self.engine_says.is_ending = true;
+                self.engine_state.is_ending = true;
                 self.services.held.end();
                 self.notes.announce_stop();
             }
             Event::Revive => {
                 self.brake.revive(self.now(), |_| true);
                 self.monitors.retry();
-                self.failures.revive();
+                self.failure_causes.revive();
             }
             _ => {}
         }
@@ -344,7 +381,7 @@ impl Executor {
     pub(super) async fn handle_event(&mut self, event: ExecutorEvent) {
         match event {
             ExecutorEvent::RunsEnded(runs) => {
-                // Runs that need a review come back later, as `RunsReviewed`.
+                // A run that has changed a file may need a review. It returns as `RunsReviewed`.
                 for ended in self.review_changed_files(runs) {
                     self.run_ended(ended).await;
                 }
@@ -356,13 +393,13 @@ impl Executor {
                 }
                 self.resume_waiting_work().await;
             }
-            ExecutorEvent::Health => self.review_health().await,
+            ExecutorEvent::Health => self.handle_health_changes().await,
             ExecutorEvent::Mounts => {
                 self.prerequisites.mount_changes = None;
-                self.try_refused_again().await;
+                self.retry_refused_runs().await;
             }
             ExecutorEvent::Touched(events) => {
-                self.prerequisites.mounts.expire();
+                self.invalidate_mount_cache();
                 for event in events {
                     self.handle_watch_event(event).await;
                 }
@@ -373,54 +410,54 @@ impl Executor {
                 self.news.has_watcher_ended = true;
             }
             ExecutorEvent::Keys(event) => self.handle_key_event(&event).await,
-            ExecutorEvent::Synced(synced) => self.synced(synced),
+            ExecutorEvent::Synced(synced) => self.handle_sync_result(synced),
         }
     }
 
-    /// Continues with the queued runs and the delayed events, after some runs have ended.
+    /// Continues with the queued runs and the braked events, after some runs have ended.
     async fn resume_waiting_work(&mut self) {
-        self.start_more().await;
-        self.release_events().await;
-        self.review_health().await;
+        self.start_queued_runs().await;
+        self.release_braked_events().await;
+        self.handle_health_changes().await;
     }
 
     /// The time when the next timer is due.
     pub(super) fn next_due(&self) -> Option<Instant> {
         let brake_due = self.brake.next_due().map(|due| self.clock.start + due.0);
-        [self.engine_says.wake_at, self.watches.next_tick(), brake_due].into_iter().flatten().min()
+        [self.engine_state.wake_at, self.watches.next_tick(), brake_due].into_iter().flatten().min()
     }
 
     /// Handles all timers that are due.
     pub(super) async fn handle_timers(&mut self, now: Instant) {
-        self.news.is_graph_file_touched |= self.watches.source_due(now);
-        self.prerequisites.mounts.expire();
+        self.news.is_graph_file_touched |= self.watches.take_due_source_poll(now);
+        self.invalidate_mount_cache();
         for vertex in self.watches.due(now) {
             self.feed(Event::Touched(vertex)).await;
         }
-        self.release_events().await;
+        self.release_braked_events().await;
 
-        if self.engine_says.wake_at.is_some_and(|due| due <= now) {
-            self.engine_says.wake_at = None;
+        if self.engine_state.wake_at.is_some_and(|due| due <= now) {
+            self.engine_state.wake_at = None;
             self.feed(Event::Due).await;
         }
     }
 
     /// Reruns the resources that need to know which paths the graph manages, such as a directory
     /// with `purge`.
-    pub(super) async fn managed_paths_changed(&mut self) {
-        self.touch_all(|vertex| vertex.resource.depends_on_managed_paths()).await;
+    pub(super) async fn rerun_path_dependents(&mut self) {
+        self.rerun_matching(|vertex| vertex.resource.depends_on_managed_paths()).await;
     }
 
     /// Updates the labels of this host. Resources that depend on them run again.
     pub(super) async fn take_labels(&mut self, labels: &BTreeMap<String, String>) {
         if self.surroundings.labels.as_deref() != Some(labels) {
             self.surroundings.labels = Some(Arc::new(labels.clone()));
-            self.touch_all(|vertex| vertex.resource.depends_on_labels()).await;
+            self.rerun_matching(|vertex| vertex.resource.depends_on_labels()).await;
         }
     }
 
     /// Runs the chosen resources again.
-    pub(super) async fn touch_all(&mut self, is_chosen: impl Fn(&Vertex) -> bool) {
+    pub(super) async fn rerun_matching(&mut self, is_chosen: impl Fn(&Vertex) -> bool) {
         let chosen = self.running.graph.vertices.values().filter(|vertex| is_chosen(vertex));
         let resources: BTreeSet<&ResourceId> = chosen.map(|vertex| &vertex.id).collect();
         let in_engine = self.engine.vertices().map(|vertex| vertex.id);
@@ -428,7 +465,8 @@ impl Executor {
             in_engine.filter(|id| resources.contains(&id.resource)).cloned().collect();
 
         for vertex in vertices {
-            self.causes.expect(&vertex.resource, self.causes.input);
+            self.causes.set_next_cause(&vertex.resource, self.causes.input);
+            // This run is requested, so the brake must not count it as part of a loop.
             self.brake.grant(&vertex.resource);
             self.feed(Event::Touched(vertex)).await;
         }
@@ -439,7 +477,7 @@ impl Executor {
         let names: Vec<String> =
             self.engine.running().map(|vertex| vertex.resource.to_string()).collect();
         tracing::error!(resources = %names.join(", "), "exiting while resources are still running");
-        self.engine_says.has_stopped = true;
+        self.engine_state.has_stopped = true;
     }
 
     /// Returns the events recorded since the last call.
@@ -449,8 +487,8 @@ impl Executor {
 
     /// If `wanted` is true, the executor keeps a list of the resources that start to run.
     /// [`Executor::take_started`] returns this list.
-    pub(super) fn report_starts(&mut self, wanted: bool) {
-        self.awaited.reports_starts = wanted;
+    pub(super) fn set_tracks_starts(&mut self, wanted: bool) {
+        self.awaited.tracks_starts = wanted;
     }
 
     /// Returns the resources that have started running since the last call.
@@ -460,17 +498,17 @@ impl Executor {
 
     /// Sets the list of collected resources that are being removed, and discards the previous list.
     /// Once a listed resource is gone from this host, its ID appears in [`ExecutorNews::removed`].
-    pub(super) fn report_removals(&mut self, removals: BTreeSet<ResourceId>) {
+    pub(super) fn set_awaited_removals(&mut self, removals: BTreeSet<ResourceId>) {
         self.awaited.removals = removals;
     }
 
     /// Whether the engine was asked to stop and has no runs left.
     pub(super) fn has_stopped(&self) -> bool {
-        self.engine_says.has_stopped
+        self.engine_state.has_stopped
     }
 
     /// Whether the engine has been idle for the convergence timeout.
     pub(super) fn is_quiet(&self) -> bool {
-        self.engine_says.is_quiet && self.brake.waiting().next().is_none()
+        self.engine_state.is_quiet && self.brake.waiting().next().is_none()
     }
 }

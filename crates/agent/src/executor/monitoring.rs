@@ -195,8 +195,8 @@ fn describe(alarm: Alarm, verdict: &Verdict) -> String {
 
 impl Executor {
     /// Records the changes of health, and runs the failed probes whose target has recovered.
-    pub(super) async fn review_health(&mut self) {
-        if self.engine_says.is_ending {
+    pub(super) async fn handle_health_changes(&mut self) {
+        if self.engine_state.is_ending {
             return;
         }
         let mut recovered = Vec::new();

@@ -32,7 +32,8 @@ impl Executor {
         refreshed: bool,
         replaced: &[Replaced],
     ) {
-        let ResultChange { new, works_again } = self.logged.record(vertex, result, refreshed);
+        let ResultChange { new, works_again } =
+            self.logged_results.record(vertex, result, refreshed);
         let id = &vertex.resource;
         let has_new_settings = refreshed && matches!(result, Ok(Outcome::Changed(_)));
         if (works_again || has_new_settings) && id.kind() == "svc" {
@@ -145,7 +146,7 @@ impl Executor {
             self.end_refresh(&id, has_failed);
         }
         if is_prerequisite {
-            self.try_refused_again().await;
+            self.retry_refused_runs().await;
         }
         if let Some(changed) = unblocker {
             self.try_failed_again(changed.kind()).await;

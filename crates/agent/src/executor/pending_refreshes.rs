@@ -61,7 +61,7 @@ impl Executor {
     /// agent stops may be the reason for the stop, so it stays begun.
     pub(super) fn end_refresh(&self, to: &ResourceId, has_failed: bool) {
         let Some(refreshes) = self.notes.refreshes() else { return };
-        if (has_failed && self.engine_says.is_ending) || self.services.held.keeps_refresh(to) {
+        if (has_failed && self.engine_state.is_ending) || self.services.held.keeps_refresh(to) {
             return;
         }
         let vertex = self.running.graph.vertices.get(to);
@@ -86,7 +86,7 @@ impl Executor {
     /// Gives the refreshes of a resource that is about to leave to its successor: a new one of its
     /// kind that the same resource notifies. The name of a command is often its text, so a
     /// correction of the command renames it.
-    pub(crate) fn pass_on_refreshes(&mut self, new: &Graph) {
+    pub(crate) fn move_refreshes_to_successors(&mut self, new: &Graph) {
         let old = &self.running.graph;
         let mut orphans = self.pending_refreshes();
         orphans.retain(|(_, to)| old.vertices.contains_key(to) && !new.vertices.contains_key(to));

@@ -61,7 +61,7 @@ impl ParkedRuns {
 pub(super) struct Obstacle {
     pub(super) why: String,
     /// Whether another run may remove the obstacle.
-    pub(super) may_pass: bool,
+    pub(super) is_temporary: bool,
 }
 
 fn waiting(parked: &[QueuedRun]) -> impl Iterator<Item = &VertexId> {
@@ -69,7 +69,7 @@ fn waiting(parked: &[QueuedRun]) -> impl Iterator<Item = &VertexId> {
 }
 
 impl Executor {
-    pub(super) fn obstacle(
+    pub(super) fn find_obstacle(
         &mut self,
         vertex: &VertexId,
         resource: &dyn Resource,
@@ -79,7 +79,7 @@ impl Executor {
         let why = if let Some(why) = mounts.above(|| resource.writes_at()) {
             *mount_changes = mount_changes.take().or_else(|| KernelFile::open(MOUNTINFO).ok());
             if vertex.resource.kind() != USER {
-                return Some(Obstacle { why, may_pass: false });
+                return Some(Obstacle { why, is_temporary: false });
             }
             why
         } else if vertex.resource.kind() == USER {
@@ -100,9 +100,9 @@ impl Executor {
                 file.display()
             )
         };
-        let may_pass =
-            !self.engine_says.is_ending && self.engine.has_more_work_than(parked.len() + 1);
-        Some(Obstacle { why, may_pass })
+        let is_temporary =
+            !self.engine_state.is_ending && self.engine.has_more_work_than(parked.len() + 1);
+        Some(Obstacle { why, is_temporary })
     }
 
     /// Tries the parked runs again after news, and when nothing else can happen any more.
@@ -116,7 +116,7 @@ impl Executor {
         let parked = &parked.runs;
         let mut events = Vec::new();
         if std::mem::take(has_news)
-            || self.engine_says.is_ending
+            || self.engine_state.is_ending
             || !self.engine.has_more_work_than(parked.len())
         {
             for _ in 0..parked.len() {
@@ -145,7 +145,7 @@ impl Executor {
         is_news
     }
 
-    pub(super) async fn try_refused_again(&mut self) {
+    pub(super) async fn retry_refused_runs(&mut self) {
         for vertex in std::mem::take(&mut self.prerequisites.refused) {
             self.feed(Event::Touched(vertex)).await;
         }

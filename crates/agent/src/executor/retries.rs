@@ -39,7 +39,7 @@ impl Executor {
     /// Tells a run how it relates to the last failure. Fails with the earlier error if the run is
     /// only a retry, and would fill the disk again.
     pub(super) fn begin_attempt(&mut self, vertex: &VertexId) -> Result<(), String> {
-        let Some(failure) = self.failures.0.get_mut(&vertex.resource) else { return Ok(()) };
+        let Some(failure) = self.failure_causes.0.get_mut(&vertex.resource) else { return Ok(()) };
         let attempt = if std::mem::take(&mut failure.is_revived) || failure.vertex != *vertex {
             Attempt::Requested
         } else if self.engine.has_new_refresh(vertex) {
@@ -68,12 +68,12 @@ impl Executor {
         self.engine.note_rejection(vertex, self.notes.take_rejection(id));
         let Some(error) = error.cloned().filter(|_| self.running.graph.vertices.contains_key(id))
         else {
-            return self.failures.forget(id);
+            return self.failure_causes.forget(id);
         };
 
-        let is_revived = self.failures.0.get(id).is_some_and(|earlier| earlier.is_revived);
+        let is_revived = self.failure_causes.0.get(id).is_some_and(|earlier| earlier.is_revived);
         let failure = Failure { vertex: vertex.clone(), cause, error, is_revived };
-        self.failures.0.insert(id.clone(), failure);
+        self.failure_causes.0.insert(id.clone(), failure);
         self.allow_default_retry(vertex);
     }
 
@@ -106,7 +106,7 @@ impl Executor {
 
         let found = self.engine.vertex(vertex).filter(|found| !found.is_of_catalog());
         let mut pace = found.and_then(|found| Pace::of(found.id.kind(), &found.fields));
-        let failure = self.failures.0.get(&vertex.resource);
+        let failure = self.failure_causes.0.get(&vertex.resource);
         if let Some(cause) = failure.and_then(|failure| failure.cause.as_ref()) {
             pace = pace.and(cause.pace());
         }

@@ -68,7 +68,7 @@ impl Executor {
     }
 
     /// Takes runs from the queue and starts them, as long as the thread pool has room.
-    pub(super) async fn start_more(&mut self) {
+    pub(super) async fn start_queued_runs(&mut self) {
         while self.runs.has_room()
             && let Some(waiting) = self.runs.queue.next()
         {

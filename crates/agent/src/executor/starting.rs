@@ -2,6 +2,10 @@
 //!
 //! Several parts of the executor may restrict the run first: it may have to wait, or may only check
 //! its resource without changing it. Then [`super::runs`] executes the run.
+//!
+//! - A *prerequisite*, such as a mount or a package, may be missing.
+//! - The *services* protect a service from restarts until its turn in a rolling restart.
+//! - The *brake* slows down resources that keep triggering each other.
 
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -29,10 +33,11 @@ use quorate_services::RunTerms;
 struct RunDraft {
     vertex: VertexId,
     run: RunId,
+    /// Whether another resource has triggered the run through `notify`.
     refresh: bool,
     /// The resource, with the values from `recv` filled in.
     resource: Arc<dyn Resource>,
-    /// Runs in the place of `resource`, if that needs a safeguard.
+    /// A wrapper that runs in place of `resource`, for example to `validate` its change.
     guarded: Option<Arc<dyn Resource>>,
     /// Records the run's changes in the ledger, so that they can be undone.
     recorder: Option<Arc<Recorder>>,
@@ -40,11 +45,14 @@ struct RunDraft {
     received: Option<Fields>,
     /// Whether the run may change the host. Otherwise it only checks.
     apply: bool,
+    /// Whether the run must wait for missing mounts and packages.
     needs_prerequisites: bool,
+    /// Whether the resource is checked periodically (`poll`), and so has no watches.
     is_polled: bool,
     /// Whether a received value has changed the paths that the resource must watch.
     needs_new_watches: bool,
     timeout: Option<Duration>,
+    /// How long the brake makes the run wait.
     delay: Duration,
     /// The directory to which a collect rule confines the resource.
     within: Option<Arc<Path>>,
@@ -60,9 +68,10 @@ impl Executor {
         };
 
         if draft.needs_prerequisites
-            && let Some(Obstacle { why, may_pass }) = self.obstacle(&draft.vertex, &*draft.resource)
+            && let Some(Obstacle { why, is_temporary }) =
+                self.find_obstacle(&draft.vertex, &*draft.resource)
         {
-            if may_pass {
+            if is_temporary {
                 self.park_run(draft, why);
                 return None;
             }
@@ -72,7 +81,7 @@ impl Executor {
         }
 
         if draft.needs_new_watches {
-            self.causes.expect(&draft.vertex.resource, Cause::Refresh);
+            self.causes.set_next_cause(&draft.vertex.resource, Cause::Refresh);
         }
 
         // The services may turn the run into a refresh, and the brake must know that.
@@ -99,7 +108,8 @@ impl Executor {
         let Some(declared) = self.engine.vertex(&vertex) else { return ControlFlow::Break(None) };
 
         let kept_values = if received.is_empty() { None } else { Some(received.clone()) };
-        let ResourceForRun { result, rearm } = self.received.resource(&vertex, declared, received);
+        let ResourceForRun { result, rearm: needs_new_watches } =
+            self.received.resource(&vertex, declared, received);
         let resource = match result {
             Ok(resource) => resource,
             Err(why) => {
@@ -108,6 +118,7 @@ impl Executor {
                 return fail(vertex, result);
             }
         };
+        // A health monitor must check the resource with the values that it has received.
         if !declared.receives.is_empty() {
             let no_values = Fields::new();
             let values = kept_values.as_ref().unwrap_or(&no_values);
@@ -126,7 +137,7 @@ impl Executor {
             apply,
             needs_prerequisites: apply && declared.meta.autoedge,
             is_polled: declared.meta.poll.is_some(),
-            needs_new_watches: rearm,
+            needs_new_watches,
             timeout: declared.meta.timeout,
             delay: Duration::ZERO,
             within: declared.origin.within(),
@@ -155,7 +166,7 @@ impl Executor {
     /// Lets the brake delay the run, or reduce it to a check.
     fn apply_brake(&mut self, draft: &mut RunDraft) {
         let Start { delay, only_checks } =
-            self.brake_start(&draft.vertex, draft.refresh, &*draft.resource);
+            self.begin_braked_run(&draft.vertex, draft.refresh, &*draft.resource);
 
         // The delay counts towards the timeout.
         draft.delay = draft.timeout.map_or(delay, |timeout| delay.min(timeout / 4));
@@ -192,9 +203,11 @@ impl Executor {
         let resource = guarded.unwrap_or(resource);
         self.failed_changes.run_starts(&vertex, &*resource);
 
+        // A deploy on trial (commit-confirm) checks the store before and after a risky run. Edits
+        // of the same file are grouped, unless the brake delays them.
         let ready = ReadyRun { vertex, run, resource, context };
         let id = &ready.vertex.resource;
-        if apply && let Some(checks) = self.checks_around(id, run, refresh, timeout) {
+        if apply && let Some(checks) = self.begin_trial_checks(id, run, refresh, timeout) {
             self.runs.start_task(ready, delay, Some(checks));
         } else if let Some(file) = edited_file
             && delay.is_zero()
@@ -219,7 +232,7 @@ impl Executor {
             outbox: SentValues::default(),
             managed: paths
                 .as_known(surroundings.is_graph_whole)
-                .as_sure(surroundings.is_graph_sure),
+                .as_sure(surroundings.may_purge_old_files),
             mover: self.watches.mover(&draft.vertex),
             directories: OpenDirectories::default(),
             within: draft.within.take(),

@@ -23,7 +23,7 @@ pub(crate) struct RunSurroundings {
     pub(crate) is_graph_whole: bool,
     /// Whether `purge` can safely remove every file that is not in the graph. False if previously
     /// collected resources might be missing from the graph.
-    pub(crate) is_graph_sure: bool,
+    pub(crate) may_purge_old_files: bool,
 }
 
 impl RunSurroundings {

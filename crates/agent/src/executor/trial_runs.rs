@@ -58,7 +58,7 @@ impl TrialRuns {
 
 impl Executor {
     /// Notes the start of a run that may change the host, and returns the checks that it needs.
-    pub(super) fn checks_around(
+    pub(super) fn begin_trial_checks(
         &mut self,
         id: &ResourceId,
         run: RunId,

@@ -41,7 +41,7 @@ pub(super) enum AfterRead {
     /// The file may have changed meanwhile: read it again.
     ReadAgain,
     /// Retry the failed resources.
-    Revive,
+    RetryFailed,
     /// Do nothing.
     Nothing,
 }
@@ -57,12 +57,12 @@ impl PendingRead {
 
     /// Chooses the next step: read the file again, retry failed resources, or do nothing. Call this
     /// after handling the result of a read.
-    pub(super) fn ended(&mut self) -> AfterRead {
+    pub(super) fn finish_read(&mut self) -> AfterRead {
         if std::mem::take(&mut self.again) {
             return AfterRead::ReadAgain;
         }
         match std::mem::take(&mut self.revive) {
-            true => AfterRead::Revive,
+            true => AfterRead::RetryFailed,
             false => AfterRead::Nothing,
         }
     }
@@ -115,7 +115,7 @@ impl GraphFile {
     ///
     /// Returns false if no read is in progress. In that case, the caller must start the retry
     /// itself.
-    pub(super) fn revives_after_read(&mut self) -> bool {
+    pub(super) fn schedule_retry_after_read(&mut self) -> bool {
         self.read.revive = self.read.task.is_some();
         self.read.revive
     }
@@ -162,11 +162,11 @@ mod tests {
         read.begin(|| unreachable!("one read at a time"));
         go.send(()).expect("it waits");
         assert!(matches!(read.next().await, Ok(FileChange::Same)));
-        assert_eq!(read.ended(), AfterRead::ReadAgain);
+        assert_eq!(read.finish_read(), AfterRead::ReadAgain);
         read.begin(|| Ok(FileChange::Same));
         assert!(matches!(read.next().await, Ok(FileChange::Same)));
-        assert_eq!(read.ended(), AfterRead::Revive, "it waited for the newest text");
-        assert_eq!(read.ended(), AfterRead::Nothing);
+        assert_eq!(read.finish_read(), AfterRead::RetryFailed, "it waited for the newest text");
+        assert_eq!(read.finish_read(), AfterRead::Nothing);
     }
 
     #[tokio::test]
@@ -175,7 +175,7 @@ mod tests {
         read.begin(|| panic!("a mistake in the reader"));
         let Err(FileRefused { summary, .. }) = read.next().await else { panic!("it was read") };
         assert!(summary.starts_with("reading the graph file failed"), "{summary}");
-        assert_eq!(read.ended(), AfterRead::Nothing);
+        assert_eq!(read.finish_read(), AfterRead::Nothing);
         read.begin(|| Ok(FileChange::Same));
         assert!(matches!(read.next().await, Ok(FileChange::Same)));
     }

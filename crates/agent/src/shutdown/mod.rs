@@ -142,7 +142,7 @@ impl Shutdown {
     }
 
     /// Handles a signal. Each further signal shortens the shutdown.
-    pub(super) fn signal(&mut self, signal: StopSignal) -> Option<Event> {
+    pub(super) fn handle_signal(&mut self, signal: StopSignal) -> Option<Event> {
         let leave = match signal {
             StopSignal::Interrupt => self.leaves.interrupt,
             StopSignal::Terminate => self.leaves.terminate,
@@ -172,7 +172,7 @@ impl Shutdown {
     }
 
     /// Cancels the runs, because the limit from [`Shutdown::limit_wait`] has expired.
-    pub(super) fn waited_too_long(&mut self, now: Instant) -> Event {
+    pub(super) fn cancel_overdue_runs(&mut self, now: Instant) -> Event {
         tracing::warn!("cancelling the running resources, because the stop takes too long");
         (self.cancels, self.gives_up) = (None, now.checked_add(PATIENCE));
         Event::Hurry
@@ -180,8 +180,8 @@ impl Shutdown {
 
     /// Stops the agent at the request of another host or an operator. Does not speed up a shutdown
     /// that has already begun.
-    pub(super) fn ordered(&mut self) -> Option<Event> {
-        if self.is_running() { self.signal(StopSignal::Interrupt) } else { None }
+    pub(super) fn stop_on_request(&mut self) -> Option<Event> {
+        if self.is_running() { self.handle_signal(StopSignal::Interrupt) } else { None }
     }
 
     /// Stops the agent so that it can restart and carry out the given [`AgentOrder`]. The host
@@ -194,7 +194,7 @@ impl Shutdown {
     }
 
     /// Stops the agent with this exit code. Does nothing if the agent is already stopping.
-    pub(super) fn end(&mut self, code: u8) -> Option<Event> {
+    pub(super) fn stop_with_code(&mut self, code: u8) -> Option<Event> {
         if !self.is_running() {
             return None;
         }
@@ -205,9 +205,9 @@ impl Shutdown {
 
     /// Stops the agent because `--max-runtime` has expired. The agent cancels all runs, and waits
     /// only briefly for them to end.
-    pub(super) fn out_of_time(&mut self, now: Instant) -> Option<Event> {
+    pub(super) fn stop_at_max_runtime(&mut self, now: Instant) -> Option<Event> {
         tracing::error!("stopping: --max-runtime expired before the agent finished");
-        self.end(EXIT_TIME)?;
+        self.stop_with_code(EXIT_TIME)?;
         self.gives_up = now.checked_add(PATIENCE);
         Some(Event::Hurry)
     }
@@ -235,7 +235,7 @@ mod tests {
         shutdown.limit_wait(limit);
         assert_eq!((shutdown.deadline(), shutdown.limit_reached(now)), (Some(limit), None));
         assert_eq!(shutdown.limit_reached(limit), Some(TimeLimit::Stop));
-        assert!(matches!(shutdown.waited_too_long(limit), Event::Hurry));
+        assert!(matches!(shutdown.cancel_overdue_runs(limit), Event::Hurry));
         assert_eq!(shutdown.limit_reached(limit), None);
         assert_eq!(shutdown.limit_reached(limit + PATIENCE), Some(TimeLimit::Runs));
         assert_eq!(shutdown.exit_code(shutdown.stage), EXIT_DONE);

@@ -228,7 +228,7 @@ impl Watches {
 
     /// Whether it is time to poll a source file. The source files are the graph file and the
     /// `--collect` file. The agent polls a source file only if the file has no watch.
-    pub(crate) fn source_due(&mut self, now: Instant) -> bool {
+    pub(crate) fn take_due_source_poll(&mut self, now: Instant) -> bool {
         let due = self.unwatched.values_mut().filter(|(_, at)| *at <= now);
         due.map(|(_, at)| *at = now + POLL).count() > 0
     }

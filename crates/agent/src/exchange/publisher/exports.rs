@@ -59,7 +59,7 @@ impl Publisher {
         let stored = StoredExports {
             bodies: chunks.clone(),
             forbidden: self.missing_permissions(state),
-            ..stored.own.clone()
+            ..stored.exports.clone()
         };
         let session = Session { at: Some(unix_now()), ..self.me.session(session) };
         Ok(plan(&self.host, &stored, wanted, &session))
@@ -80,7 +80,7 @@ impl Publisher {
     fn missing_permissions(&self, state: &PublisherState) -> BTreeMap<ExportTopic, MissingRight> {
         let mut missing = BTreeMap::new();
         for topic in state.forbidden.iter() {
-            let settings = self.granted.borrow();
+            let settings = self.operator_settings.borrow();
             let reason =
                 ExportPermissions::new(&settings.policy, BTreeSet::new()).and_then(|permissions| {
                     permissions.check(&self.host, &settings.labels(&self.host), topic).err()
@@ -186,7 +186,8 @@ impl Publisher {
             // An export that is not ready keeps its stored version, and that version's lifetime.
             let is_waiting = export.awaits.is_some() || matches!(export.sealing, Sealing::Waits(_));
             let mut life = export.life;
-            if is_waiting && let Some(record) = stored.own.records.get(&export.address(&self.host))
+            if is_waiting
+                && let Some(record) = stored.exports.records.get(&export.address(&self.host))
             {
                 life = record.life;
             }

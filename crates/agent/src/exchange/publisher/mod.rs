@@ -9,6 +9,9 @@
 //! Besides the [`exports`], it writes the [`presence`] record that marks the host as online, the
 //! host's public key, and the [`convergence`] record. It publishes nothing while another agent uses
 //! this host name. With `--dry-run`, it writes nothing.
+//!
+//! A *topic* is the channel and kind of an export. To *seal* an export is to encrypt its private
+//! fields for the collecting hosts.
 
 mod convergence;
 mod exports;
@@ -55,11 +58,11 @@ pub struct Publisher {
     /// The exports to publish. `None` until the agent has a graph.
     pub wanted: watch::Receiver<Option<Vec<WantedExport>>>,
     /// This host's records in the store, as the follower has last seen them.
-    pub own: watch::Receiver<OwnRecords>,
+    pub own_records: watch::Receiver<OwnRecords>,
     /// The convergence record to write.
     pub own_convergence: watch::Receiver<Option<ConvergenceRecord>>,
     /// The labels of all hosts, and the export policy.
-    pub granted: watch::Receiver<Arc<OperatorSettings>>,
+    pub operator_settings: watch::Receiver<Arc<OperatorSettings>>,
     /// Reports the state of this host's exports to the agent.
     pub view: watch::Sender<PublishView>,
 }
@@ -77,7 +80,7 @@ struct WantedRecords<'a> {
 struct OwnedPresence {
     lease: LeaseId,
     session: String,
-    /// Holds as long as the record is unchanged, and so no other agent has taken over the name.
+    /// A condition for writes: the record is unchanged, so no other agent has taken over the name.
     guard: Compare,
 }
 
@@ -112,7 +115,7 @@ impl Publisher {
             // The first three channels close only when the agent or the follower has stopped.
             tokio::select! {
                 () = cancel.cancelled() => return,
-                changed = self.own.changed() => match changed {
+                changed = self.own_records.changed() => match changed {
                     Ok(()) => state.is_in_sync = false,
                     Err(_) => return,
                 },
@@ -121,7 +124,7 @@ impl Publisher {
                     Err(_) => return,
                 },
                 changed = self.own_convergence.changed() => if changed.is_err() { return },
-                Ok(()) = self.granted.changed() => {
+                Ok(()) = self.operator_settings.changed() => {
                     state.start_over();
                     state.forbidden.check_soon();
                 }
@@ -139,11 +142,11 @@ impl Publisher {
         sealer: &mut Sealer,
     ) -> Result<NextStep, StoreError> {
         self.me.named_at = self.name_claim.borrow_and_update().map(|claim| claim.revision);
-        let mut stored = read_latest(&mut self.own, &mut state.is_in_sync);
-        let settings = read_latest(&mut self.granted, &mut state.is_in_sync);
+        let mut stored = read_latest(&mut self.own_records, &mut state.is_in_sync);
+        let settings = read_latest(&mut self.operator_settings, &mut state.is_in_sync);
         // Before etcd authentication was enabled, any client could have forged this host's records.
         if let Some(authenticated_since) = settings.proved {
-            stored.own.doubt_before(authenticated_since);
+            stored.exports.doubt_before(authenticated_since);
         }
         let exports = self.seal_wanted_exports(state, sealer, &stored, &settings);
         let exports = exports.as_deref();
@@ -156,6 +159,7 @@ impl Publisher {
             Ok(next_step) => Ok(earliest([next_step, state.forbidden.next_check()])),
             Err(error) => {
                 // A write that timed out may still have succeeded, so compare everything again.
+                // That includes the chunks in which large exports are stored.
                 state.chunks = None;
                 state.is_in_sync = false;
                 Err(error)
@@ -173,7 +177,7 @@ impl Publisher {
         settings: &OperatorSettings,
     ) -> Option<Arc<[WantedExport]>> {
         let wanted = read_latest(&mut self.wanted, &mut state.is_in_sync)?;
-        let wanted = stored.own.resolve(&self.host, wanted);
+        let wanted = stored.exports.resolve(&self.host, wanted);
         let sealed = sealer.seal(wanted, settings, &mut state.is_in_sync);
         if sealed.is_none() {
             // The postponed write must delay the "converged" record, just as a real write does.
@@ -190,7 +194,7 @@ impl Publisher {
         wanted: Option<&[WantedExport]>,
     ) {
         let is_needed = |topic: &ExportTopic| {
-            stored.own.records.keys().any(|address| address.topic() == *topic)
+            stored.exports.records.keys().any(|address| address.topic() == *topic)
                 || wanted
                     .is_none_or(|exports| exports.iter().any(|export| export.topic() == *topic))
         };
@@ -209,12 +213,14 @@ impl Publisher {
         stored: &OwnRecords,
         wanted: WantedRecords<'_>,
     ) -> Result<NextStep, StoreError> {
+        // The stored records are `current` if the follower is connected and has read them all.
         if stored.current {
             state.observe_store(self.store.identity(), stored.presence_revision);
         }
 
         // The leases come first, because they must stay alive even while nothing can be written.
         let next_refresh = self.refresh_leases(state).await?;
+        // Do not compare before the follower has reported the last write.
         if !stored.current || state.is_ahead_of(stored) {
             return Ok(next_refresh);
         }
@@ -231,13 +237,15 @@ impl Publisher {
 
         // After a rejected write, pause. Only the loss of the host name is handled immediately.
         let presence =
-            standing(&self.me, stored.present.as_ref(), &stored.own, state.exports_written);
+            standing(&self.me, stored.present.as_ref(), &stored.exports, state.exports_written);
         if let Some(pause_end) = state.refusal.as_ref().and_then(Refusal::paused_until)
             && !matches!(presence, PresenceState::Taken { .. })
         {
             return Ok(earliest([next_refresh, Some(pause_end)]));
         }
 
+        // Only the agent that owns the presence record may write. Otherwise the next write acquires
+        // that record, which may be missing, or left over from before this agent's restart.
         let can_publish = wanted.exports.is_some() && !self.noop;
         match presence {
             PresenceState::Ours { lease, session, revision } => {
@@ -318,7 +326,7 @@ impl Publisher {
             return Some(pause_end);
         }
 
-        let authenticated_since = self.granted.borrow().proved;
+        let authenticated_since = self.operator_settings.borrow().proved;
         let (put_key, next_check) = sealer.publish_key(authenticated_since);
         let Some(put_key) = put_key else { return next_check };
         let txn = Txn { when: vec![guard.clone()], then: vec![put_key] };
@@ -365,7 +373,7 @@ impl Publisher {
     }
 
     fn is_decommissioned(&self) -> bool {
-        self.granted.borrow().is_decommissioned(&self.host)
+        self.operator_settings.borrow().is_decommissioned(&self.host)
     }
 }
 

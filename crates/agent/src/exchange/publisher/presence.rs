@@ -194,9 +194,9 @@ impl Publisher {
             txn.then.push(Op::Delete { key: keys::convergence(&self.host) });
         }
 
-        let summary = self.own.borrow().own.publisher.clone();
+        let summary = self.own_records.borrow().exports.publisher.clone();
         // A summary that the watch has not updated yet would hide the newest exports.
-        let is_current = self.own.borrow().exports_revision >= state.exports_written;
+        let is_current = self.own_records.borrow().exports_revision >= state.exports_written;
         let may_write = state.lease.is_some() && !self.is_decommissioned();
         if let Some(mut summary) = summary
             && is_current
@@ -204,7 +204,7 @@ impl Publisher {
         {
             summary.left = true;
             let key = keys::publisher(&self.host);
-            if let Some(revision) = self.own.borrow().own.revision {
+            if let Some(revision) = self.own_records.borrow().exports.revision {
                 txn.when.push(Compare::Revision(key.clone(), revision));
             }
             txn.then.push(Op::Put { key, value: summary.encode(), lease: None });

@@ -37,7 +37,7 @@ impl Publisher {
                 messages.push(format!("without --dry-run, the agent would {verb} {exports}"));
             }
         }
-        let exports = stored.own.records.len();
+        let exports = stored.exports.records.len();
         self.update_view(PublishView { exports, messages, problems, ..PublishView::default() });
     }
 

@@ -119,7 +119,7 @@ impl PublisherState {
             return true;
         }
 
-        let records = &stored.own.records;
+        let records = &stored.exports.records;
         let has_lagging_topic = self.topics_written.iter().any(|(topic, write)| {
             // No event comes for the deletion of a record that was gone already.
             let has_event =

@@ -26,7 +26,7 @@ fn damaged() -> OwnRecords {
         doubted: false,
     };
     let own = StoredExports { records: [(address(), record)].into(), ..Default::default() };
-    OwnRecords { own, slots: [(address().topic(), 1)].into(), ..OwnRecords::default() }
+    OwnRecords { exports: own, slots: [(address().topic(), 1)].into(), ..OwnRecords::default() }
 }
 
 fn after(op: Op) -> PublisherState {
@@ -45,5 +45,5 @@ fn repair_of_a_damaged_record_is_awaited() {
 fn deletion_is_awaited_only_while_the_record_is_known() {
     let state = after(Op::Delete { key: keys::record(&address()) });
     assert!(state.is_ahead_of(&damaged()));
-    assert!(!state.is_ahead_of(&OwnRecords { own: StoredExports::default(), ..damaged() }));
+    assert!(!state.is_ahead_of(&OwnRecords { exports: StoredExports::default(), ..damaged() }));
 }

@@ -48,7 +48,7 @@ impl Executor {
         if self.prerequisites.parked.for_packages.awaited.remove(id).is_some() {
             self.notes.set(id, None);
         }
-        if !matches!(id.kind(), "exec" | "user" | "group") || self.engine_says.is_ending {
+        if !matches!(id.kind(), "exec" | "user" | "group") || self.engine_state.is_ending {
             return false;
         }
 

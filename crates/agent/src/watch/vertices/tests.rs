@@ -174,11 +174,11 @@ async fn unwatched_graph_file_is_polled() {
     watches.add_source(Path::new("/graph.yaml").into()).await.unwrap();
     let first = watches.next_tick().unwrap();
     assert!(first >= begin + POLL);
-    assert!(!watches.source_due(begin) && watches.source_due(first));
-    assert!(!watches.source_due(first), "the next poll is not due yet");
+    assert!(!watches.take_due_source_poll(begin) && watches.take_due_source_poll(first));
+    assert!(!watches.take_due_source_poll(first), "the next poll is not due yet");
     assert_eq!(watches.next_tick(), Some(first + POLL));
     watches.take_source_event(0, None, first);
     assert_eq!(watches.next_tick(), None);
     watches.take_source_event(0, Some("denied".to_owned().into()), first);
-    assert!(watches.source_due(first + POLL), "any watch error leads to polling");
+    assert!(watches.take_due_source_poll(first + POLL), "any watch error leads to polling");
 }
