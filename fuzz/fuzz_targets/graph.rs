@@ -21,7 +21,7 @@ fuzz_target!(|text: &str| {
     let applied: BTreeSet<&ResourceId> = applied.map(|one| &one.id).collect();
     assert_eq!(applied, graph.vertices.keys().collect());
     let mut again = compile(&program, &[]).expect("it compiled before").graph;
-    again.keep(graph);
+    again.reuse_unchanged_vertices(graph);
     let kept = |(id, one)| Arc::ptr_eq(one, &graph.vertices[id]);
     assert!(again.vertices.iter().all(kept));
     assert_eq!(ordered(graph), graph.vertices.len(), "a cycle: {:?}", graph.edges);

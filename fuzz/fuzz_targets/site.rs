@@ -97,7 +97,11 @@ fn print(sources: &Sources, findings: &[Diagnostic]) {
 fn expand(source: &Source, host: Host<'_>, memo: &mut Memo) -> Expansion {
     let expansion = source.for_host(host, memo);
     print(source.sources(), &expansion.findings);
-    assert!(!expansion.kept.concat().contains(MARK), "a secret in {:?}", expansion.kept);
+    assert!(
+        !expansion.fallback_errors.concat().contains(MARK),
+        "a secret in {:?}",
+        expansion.fallback_errors
+    );
     match &expansion.program {
         Some(program) => print(source.sources(), &compile(program, &[]).err().unwrap_or_default()),
         None => assert!(expansion.findings.iter().any(Diagnostic::is_error), "no reason"),

@@ -40,7 +40,8 @@ pub(super) fn read(connection: &Connection, request: &Request) -> Result<Answer,
         let settings = Known::read(&*store).await?.site_of_agents();
         let (granted, convergence) =
             (watch::channel(Arc::new(settings)).1, watch::Sender::default());
-        let requests = SettingsRequests { store, cluster: None, granted, convergence };
+        let requests =
+            SettingsRequests { store, cluster: None, operator_settings: granted, convergence };
         of_site(requests.answer(request.clone()).await)
     })
 }

@@ -276,7 +276,7 @@ impl Agent {
 
     pub(super) fn retry(&mut self) {
         self.services.retry_switchovers();
-        self.feed(Event::Revive);
+        self.feed(Event::RetryFailed);
     }
 
     /// One round of the loop. With `is_slow`, no message passes.
@@ -390,7 +390,7 @@ impl Agent {
             }
         }
         if let Some(old) = self.engine.graph() {
-            graph.keep(old);
+            graph.reuse_unchanged_vertices(old);
         }
         self.services.declare_exports(program.backends.clone(), program.other_exports.clone());
         self.services.declare_graph(&graph, &self.engine, is_new_site, &self.known);

@@ -300,7 +300,7 @@ fn compile_text(
         program: &program,
         version: 0,
         me: &me,
-        site: &site,
+        operator_settings: &site,
         exports: &exports,
         known: KnownExports::default(),
         overrides: &Overrides::default(),

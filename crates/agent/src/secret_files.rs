@@ -45,7 +45,7 @@ pub(super) fn paths_with_secret(
     let mut paths = BTreeSet::new();
     for vertex in graph.vertices.values().filter(|it| may_hold_secret(it, holders, sealing)) {
         paths.extend(vertex.resource.writes_at());
-        paths.extend(vertex.resource.adds_to().map(PathBuf::from));
+        paths.extend(vertex.resource.partly_managed_file().map(PathBuf::from));
         paths.extend(vertex.resource.second_path());
     }
     paths

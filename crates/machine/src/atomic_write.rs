@@ -21,7 +21,7 @@ use nix::sys::stat::Mode;
 
 use super::attributes::{self, Capabilities};
 use super::confine::ConfinedPath;
-use super::directory::{OpenDirectory, reading, umask};
+use super::directory::{OpenDirectory, read_only_flags, umask};
 use super::obstacle::remedy;
 use super::os_error::reason;
 use super::permissions::MODE_MASK;
@@ -152,7 +152,7 @@ pub fn open_in(
 
 /// Opens the file that `directory` names. Fails with `ELOOP` if that is a symbolic link.
 fn open_without_following(directory: &OpenDirectory<'_>) -> io::Result<File> {
-    let read_only_flags = reading();
+    let read_only_flags = read_only_flags();
     let descriptor = openat(directory.dir(), directory.name(), read_only_flags, Mode::empty())?;
     Ok(File::from(descriptor))
 }

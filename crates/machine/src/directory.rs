@@ -58,7 +58,7 @@ pub fn passage() -> OFlag {
 
 /// The flags for reading a file. With them, `open` does not block even if another program has just
 /// replaced the file with a named pipe.
-pub fn reading() -> OFlag {
+pub fn read_only_flags() -> OFlag {
     OFlag::O_RDONLY | OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC
 }
 
@@ -251,7 +251,7 @@ pub fn directory(path: &Path) -> io::Result<OwnedFd> {
 /// Opens a file for reading. Each symbolic link on the way must be trusted (see [`counts`]). This
 /// includes a link in the last part of the path.
 pub fn file(path: &Path) -> io::Result<File> {
-    straight(path, reading(), |path| walk(path, reading())).map(File::from)
+    straight(path, read_only_flags(), |path| walk(path, read_only_flags())).map(File::from)
 }
 
 /// Opens a path with one system call, which is enough for nearly all paths. That call fails if the

@@ -33,7 +33,7 @@ pub struct WantedPermissions {
 /// The owner, group and mode for a file that gets new content. Values that the resource does not
 /// declare are taken from the existing file. A new owner or group gets no set-id bit, as with
 /// chown.
-pub fn kept(there: Attributes, rights: WantedPermissions) -> WantedPermissions {
+pub fn with_existing_defaults(there: Attributes, rights: WantedPermissions) -> WantedPermissions {
     let WantedPermissions { ids, mode } = rights;
     let lost_bits = if differences(there, rights).0.is_some() { SET_ID_BITS } else { 0 };
     let ids = Ids { uid: ids.uid.or(Some(there.uid)), gid: ids.gid.or(Some(there.gid)) };

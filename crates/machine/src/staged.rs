@@ -10,7 +10,7 @@ use nix::fcntl::openat;
 use nix::sys::stat::Mode;
 
 use super::confine::ConfinedPath;
-use super::directory::{OpenDirectories, OpenDirectory, reading};
+use super::directory::{OpenDirectories, OpenDirectory, read_only_flags};
 use super::directory_turn::DirectoryTurns;
 use super::own_moves::MoveAnnouncer;
 use super::path_lock;
@@ -59,7 +59,7 @@ impl Staged {
     fn put(&mut self, directories: &OpenDirectories) -> io::Result<Option<Replaced>> {
         let at = ConfinedPath { path: &self.path, within: self.within.as_deref() };
         let directory = OpenDirectory::along(at, directories)?;
-        let open = || openat(directory.dir(), directory.name(), reading(), Mode::empty());
+        let open = || openat(directory.dir(), directory.name(), read_only_flags(), Mode::empty());
         let old = self.sources.as_ref().and_then(|_| open().ok()).map(File::from);
         // The rename would take back a `chmod` or a `chown` from the time of the sync.
         if let Some((old, rights)) = old.as_ref().zip(self.old_rights) {

@@ -268,7 +268,7 @@ impl HostServices {
         let (Some(locker), Some(demand)) = (&self.locker, self.turns.demand()) else {
             return false;
         };
-        let is_leaving_queue = locker.place().is_some() && demand.wanted.is_empty();
+        let is_leaving_queue = locker.place_in_queue().is_some() && demand.wanted.is_empty();
         let has_something_to_release = is_leaving_queue || !self.unneeded_locks.is_empty();
         has_something_to_release && locker.error().is_none()
     }

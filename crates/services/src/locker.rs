@@ -204,7 +204,7 @@ impl Locker {
         let stored_standing = table.standings.get(&self.host);
         let expected = Revisions {
             held: self.stored().map(|claim| claim.revision),
-            waiting: self.place().map(|claim| claim.revision),
+            waiting: self.place_in_queue().map(|claim| claim.revision),
             standing: stored_standing.map(|stored| stored.revision),
             pass: table.passes.get(&self.host).map(|pass| pass.revision),
         };
@@ -298,7 +298,7 @@ impl Locker {
             (table.holder(&self.host, &wish.locks, offline).is_some(), !self.is_placed(wish))
         };
         let Some(wish) = missing.min_by_key(rank) else {
-            return self.place().map(|_| Step::Leave);
+            return self.place_in_queue().map(|_| Step::Leave);
         };
         if !self.is_placed(wish) {
             return Some(Step::Queue(wish.locks.clone()));
@@ -308,7 +308,7 @@ impl Locker {
     }
 
     fn is_placed(&self, wish: &LockWish) -> bool {
-        self.place().is_some_and(|place| place.locks == wish.locks)
+        self.place_in_queue().is_some_and(|place| place.locks == wish.locks)
     }
 
     fn answered(&mut self, result: Result<Committed, StoreError>) {
@@ -337,7 +337,7 @@ impl Locker {
     }
 
     /// This host's place in the queue. Its lease needs refreshing.
-    pub fn place(&self) -> Option<&Claim> {
+    pub fn place_in_queue(&self) -> Option<&Claim> {
         self.table.as_ref()?.waiting.get(&self.host)
     }
 
@@ -350,7 +350,7 @@ impl Locker {
     }
 
     pub fn has_record(&self) -> bool {
-        self.stored().is_some() || self.place().is_some()
+        self.stored().is_some() || self.place_in_queue().is_some()
     }
 
     /// Why the store cannot be read or written.

@@ -61,7 +61,7 @@ impl Default for Work {
 
 impl Work {
     /// Pays for memory that a result keeps.
-    pub fn keep(&mut self, bytes: usize) {
+    pub fn charge_bytes(&mut self, bytes: usize) {
         self.left = self.left.saturating_sub(bytes.saturating_mul(KEPT_BYTE));
     }
 
@@ -258,7 +258,7 @@ impl SiteTemplate {
         };
         work.left -= run.budget.spent;
         if let Ok(Value::Str(text)) = &result {
-            work.keep(text.len());
+            work.charge_bytes(text.len());
         }
         work.trail.append(&mut run.trail);
         work.surprises.clear();

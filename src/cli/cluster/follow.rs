@@ -99,7 +99,9 @@ fn describe_progress(report: &Report) -> String {
     };
     let state = format!("{} of {} up", cluster.up, counted(cluster.voters, "voter"));
     match &cluster.pending {
-        Some(ticket) => format!("{state}; {} {}: {}", ticket.kind.doing(), ticket.host, ticket.why),
+        Some(ticket) => {
+            format!("{state}; {} {}: {}", ticket.kind.describe_action(), ticket.host, ticket.why)
+        }
         None => state,
     }
 }

@@ -47,7 +47,7 @@ fn line(one: &HistoryRecord) -> String {
     let line = format!(
         "{}  {} {}: {} (by {}; {}, {took})",
         time::date(change.started),
-        change.kind.doing(),
+        change.kind.describe_action(),
         change.host,
         change.why,
         change.by,

@@ -132,7 +132,8 @@ impl DryRun {
         let (graph, state_dir) = (&self.running, &self.around.state_dir);
         let comparer =
             Comparer::new(graph, self.with_secret.clone(), state_dir, self.own_site.clone());
-        let is_file = |it: &Vertex| it.id.kind() == "file" || it.resource.adds_to().is_some();
+        let is_file =
+            |it: &Vertex| it.id.kind() == "file" || it.resource.partly_managed_file().is_some();
         let mut differences = self.run(graph, is_file, Some(comparer)).await.0;
         differences.retain(|difference| !difference.lines.is_empty());
         differences
@@ -171,9 +172,9 @@ impl DryRun {
                 program: &source.program,
                 version: 0,
                 me: &self.me,
-                site: &self.site,
+                operator_settings: &self.site,
                 exports: &exports,
-                known: KnownExports { now: true, once: true },
+                known: KnownExports { is_complete: true, was_complete: true },
                 overrides: &Overrides::default(),
             };
             planner = Planner::default();

@@ -266,7 +266,7 @@ impl Desired {
         // Only the first catalog waits until there are enough exports.
         let are_known = !planner.is_unread() && (are_enough || puppet.catalog.is_some());
 
-        let exports = if are_known || !catalog::collects(&puppet.result) {
+        let exports = if are_known || !catalog::has_puppet_collector(&puppet.result) {
             Some(exports_for(&self.inputs.me.host, collected))
         } else {
             None

@@ -304,7 +304,7 @@ impl Desired {
 
     /// Notes that one of [`Run::removals`] has succeeded.
     pub fn note_removed(&mut self, id: &ResourceId) {
-        self.active.planner.removed(id);
+        self.active.planner.note_removal(id);
         self.plan_again();
     }
 
@@ -327,7 +327,7 @@ impl Desired {
         let is_stuck = self.is_stuck(engine);
         let is_hopeless =
             |export: &OwnExport| will_never_publish(export, &self.publication, engine, is_stuck);
-        let has_stopped_waiting = self.active.own_exports.excuse(is_hopeless);
+        let has_stopped_waiting = self.active.own_exports.stop_waiting_for(is_hopeless);
         if has_stopped_waiting {
             self.plan_again();
         }
@@ -396,7 +396,7 @@ impl Desired {
     pub(super) fn has_long_work(&self) -> bool {
         self.tasks.first().is_some_and(|task| match task {
             Task::TryNewest | Task::Expand => true,
-            Task::Plan => !self.planner().is_of(self.active.number, &self.inputs.me),
+            Task::Plan => !self.planner().has_planned(self.active.number, &self.inputs.me),
             Task::Publish | Task::UpdateReport => false,
         })
     }

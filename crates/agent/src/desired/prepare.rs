@@ -241,7 +241,7 @@ impl Version {
             program: &self.source.program,
             version: self.number,
             me: &inputs.me,
-            site: &inputs.operator_settings,
+            operator_settings: &inputs.operator_settings,
             exports: &inputs.usable_exports().exports,
             known: self.known_exports(inputs),
             overrides: &inputs.options.overrides,
@@ -270,7 +270,7 @@ impl Version {
     /// Tells the planner which exports are still on their way, from this host or from others.
     fn update_awaited_exports(&mut self, inputs: &Inputs) {
         // A dry run publishes nothing, so it must not wait for its own exports.
-        let is_already_planned = self.planner.is_of(self.number, &inputs.me);
+        let is_already_planned = self.planner.has_planned(self.number, &inputs.me);
         if !is_already_planned && !inputs.options.overrides.noop {
             self.own_exports.declare(&self.source.program, &inputs.me);
         }
@@ -288,8 +288,8 @@ impl Version {
         let is_covered = view.covers(&inputs.interest(self.source.program.collect.clone()));
         let is_current = view.state == StoreState::Live && !view.partial;
         KnownExports {
-            now: is_covered && is_current,
-            once: is_covered && view.state != StoreState::Syncing,
+            is_complete: is_covered && is_current,
+            was_complete: is_covered && view.state != StoreState::Syncing,
         }
     }
 }

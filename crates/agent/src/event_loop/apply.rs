@@ -87,7 +87,7 @@ impl Agent {
         // Another edit, or a request to retry, may have arrived during the read.
         match self.graph_file.read.finish_read() {
             AfterRead::ReadAgain => self.graph_file.read_again(self.desired.source()),
-            AfterRead::RetryFailed => self.feed(Event::Revive).await,
+            AfterRead::RetryFailed => self.feed(Event::RetryFailed).await,
             AfterRead::Nothing => {}
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! Most handlers only record the news. [`Agent::decide`] acts on it afterwards. Some also *feed*
 //! the engine, which schedules the resources, with an [`Event`] of its own: for example `Stop`, or
-//! `Revive`, which retries the failed resources.
+//! `RetryFailed`, which retries the failed resources.
 
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -100,7 +100,7 @@ impl Agent {
 
     /// The lease to keep alive while this host is in the queue for a lock in the store.
     fn lock_lease(&self) -> Option<LeaseId> {
-        let place_in_queue = self.executor.services.locker()?.place()?;
+        let place_in_queue = self.executor.services.locker()?.place_in_queue()?;
         place_in_queue.lease
     }
 
@@ -263,7 +263,7 @@ impl Agent {
                     systemd::extend_stop_timeout();
                     // A resource's `systemctl` may wait for the agent's own stop, which in turn
                     // waits for that resource. This task ends such a `systemctl`.
-                    task::spawn(quorate_machine::systemd::end_waits_for_the_agent());
+                    task::spawn(quorate_machine::systemd::cancel_deadlocked_systemctls());
                     self.shutdown.limit_wait(Instant::now() + systemd::LONGEST_WAIT);
                 }
                 let stop = self.shutdown.handle_signal(signal);
@@ -294,7 +294,7 @@ impl Agent {
         self.graph_file.read_again(self.desired.source());
         let is_retry_scheduled = self.graph_file.schedule_retry_after_read();
         if !is_retry_scheduled {
-            self.feed(Event::Revive).await;
+            self.feed(Event::RetryFailed).await;
         }
     }
 

@@ -37,7 +37,7 @@ impl Agent {
                 set_mark(&self.state_dir, &path, true);
             }
             // The line stays in its file after it has left the site.
-            if let Some(path) = run.resource.adds_to().filter(|_| has_written)
+            if let Some(path) = run.resource.partly_managed_file().filter(|_| has_written)
                 && self.may_hold_secret(&run.vertex.resource)
             {
                 set_mark(&self.state_dir, path, true);

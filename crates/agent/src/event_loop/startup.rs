@@ -261,7 +261,7 @@ fn listen(
     let requests = SettingsRequests {
         store: store.clone(),
         cluster: cluster.clone(),
-        granted: operator_settings,
+        operator_settings,
         convergence,
     };
     operator_settings::keep_permissions(requests.clone(), is_voter.clone());
@@ -641,7 +641,7 @@ async fn membership(
         );
         folder.refuse_alone()?;
         folder.note_name(settings.named)?;
-        match folder.keep_alone() {
+        match folder.persist_standalone() {
             Err(error) if error.is_disk_full() => {
                 tracing::warn!("{error}. The agent keeps managing this host, and retries");
                 task::spawn(keep_later(Arc::downgrade(&folder)));
@@ -676,7 +676,7 @@ async fn standalone_store(settings: &Settings) -> Result<Arc<dyn Store>, Refusal
 
 /// Saves the identity of a standalone agent as soon as the disk has space.
 async fn keep_later(folder: Weak<state_folder::StateFolder>) {
-    while folder.upgrade().is_some_and(|folder| folder.keep_alone().is_err()) {
+    while folder.upgrade().is_some_and(|folder| folder.persist_standalone().is_err()) {
         tokio::time::sleep(FULL_DISK_RETRY).await;
     }
 }

@@ -260,7 +260,7 @@ impl Sources {
             self.watches.entry(number).or_insert_with(start_watch);
         }
 
-        self.downloads.want(tracker.roster.missing());
+        self.downloads.want(tracker.roster.missing_bodies());
         self.clock.is_precise = tracker.used.has_short_lifetimes();
         self.clock.set_running(tracker.needs_store_clock());
     }

@@ -180,7 +180,7 @@ fn auth_since(message: FollowEvent, before: Option<i64>) -> Option<i64> {
 /// permissions.
 pub(crate) fn keep_permissions(requests: SettingsRequests, mut is_voter: watch::Receiver<bool>) {
     let Some(cluster) = requests.cluster.clone() else { return };
-    let mut operator_settings = requests.granted.clone();
+    let mut operator_settings = requests.operator_settings.clone();
     operator_settings.mark_changed();
     task::spawn(async move {
         // Only voters watch the list of hosts, and only if authentication is enabled. The watch is

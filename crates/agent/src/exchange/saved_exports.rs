@@ -134,7 +134,7 @@ impl ExportsFile {
         header: &Header,
     ) -> io::Result<bool> {
         // A change is appended with one write, so it must fit into memory beside the exports.
-        let Some(file) = self.file.clone().filter(|_| !set.are_most(changed)) else {
+        let Some(file) = self.file.clone().filter(|_| !set.have_most_changed(changed)) else {
             return Ok(false);
         };
         let line = set.line(header, changed.iter()).to_bytes();

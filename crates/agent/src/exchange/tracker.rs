@@ -283,7 +283,7 @@ impl Tracker {
         }
         let wanting = interest.wanting();
         self.roster.follow(slots.clone());
-        self.roster.want(wanting.clone());
+        self.roster.set_body_filter(wanting.clone());
         self.rules = Some(Rules { interest, topics: slots, wanting });
         self.follow_hosts();
     }
@@ -310,7 +310,7 @@ impl Tracker {
     /// and kind). A topic needs a watch if this host has exports there, or is about to publish
     /// some.
     fn follow_own(&mut self) {
-        let mut slots = self.own.slots(&self.host);
+        let mut slots = self.own.topics_of(&self.host);
         slots.extend(self.own_topics.iter().cloned());
         let followed = |of: &Followed| matches!(of, Followed::Own(slot) if !slots.contains(slot));
         let before = self.parts.len();
@@ -421,13 +421,13 @@ impl Tracker {
     /// that they did write.
     fn accept_incomplete(&mut self, now: Duration) {
         let before = std::mem::take(&mut self.incomplete);
-        let offline = self.roster.incomplete().filter(|(_, is_present)| !is_present);
+        let offline = self.roster.incomplete_hosts().filter(|(_, is_present)| !is_present);
         for host in Vec::from_iter(offline.map(|(host, _)| host.clone())) {
             let since = before.get(&host).copied().unwrap_or(now);
             if now < since + INCOMPLETE_SET_TIMEOUT {
                 self.incomplete.insert(host, since);
             } else if self.all_read() {
-                self.roster.accept(&host);
+                self.roster.stop_waiting_for(&host);
             } else {
                 // The missing exports may be in the store.
                 self.incomplete.insert(host, now);
@@ -450,7 +450,7 @@ impl Tracker {
     /// Notes how long the store has worked. `None` if it has not answered.
     pub fn add_store_uptime(&mut self, worked: Option<Duration>) {
         match worked {
-            Some(worked) => self.used.count(worked),
+            Some(worked) => self.used.count_down_grace_periods(worked),
             None => self.has_outage = true,
         }
     }
@@ -473,7 +473,7 @@ impl Tracker {
             presence_revision: revision(Followed::OwnPresence),
             slots: slots.collect::<BTreeMap<_, _>>(),
             whole: self.own.is_complete(&self.host),
-            exports: self.own.own(&self.host),
+            exports: self.own.stored_exports_of(&self.host),
             present: self.own.present(&self.host).cloned(),
             lifetimes: self.own.lifetimes(&self.host),
         })
@@ -530,7 +530,7 @@ impl Tracker {
         }
         let reader = Reader {
             me: rules.interest.host(),
-            wanting: &rules.wanting,
+            body_filter: &rules.wanting,
             followed: &rules.topics,
             read: &read,
             now,
@@ -595,7 +595,7 @@ impl Tracker {
             awaited: self.used.awaited(),
             slots: self.used.topics().clone(),
             known: true,
-            partial: self.roster.incomplete().any(|(_, present)| present),
+            partial: self.roster.incomplete_hosts().any(|(_, present)| present),
             coming: self.coming(),
             unsaved,
             ..ExportsView::default()
@@ -617,7 +617,7 @@ impl Tracker {
         if differs {
             *view = ExportsView { revision: header.revision, ..new };
         }
-        self.used.catch_up(&mut exports, changed);
+        self.used.update_list(&mut exports, changed);
         view.exports = exports;
         differs
     }

@@ -27,12 +27,13 @@ fn digest(path: &Path) -> u64 {
 fn nature(id: &ResourceId, resource: &dyn Resource) -> Nature {
     let is_compiler = catalog::is_compiler(id);
     let is_powerful = kind::find(id.kind()).is_some_and(|kind| kind.power() == Power::Powerful);
-    let reach = match resource.writes_at().or_else(|| resource.adds_to().map(Path::to_owned)) {
-        _ if resource.is_border() || is_compiler => Reach::Nothing,
-        Some(path) => Reach::Path(path),
-        None if is_powerful => Reach::Anywhere,
-        None => Reach::Nothing,
-    };
+    let reach =
+        match resource.writes_at().or_else(|| resource.partly_managed_file().map(Path::to_owned)) {
+            _ if resource.is_border() || is_compiler => Reach::Nothing,
+            Some(path) => Reach::Path(path),
+            None if is_powerful => Reach::Anywhere,
+            None => Reach::Nothing,
+        };
     Nature { reach, wakes_itself: resource.refresh_writes_anywhere(), watches_code: is_compiler }
 }
 

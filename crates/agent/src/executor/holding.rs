@@ -43,7 +43,7 @@ impl Executor {
     pub(crate) async fn run_again(&mut self, ids: impl IntoIterator<Item = ResourceId>) {
         let now = self.now();
         for id in ids {
-            self.brake.grant(&id);
+            self.brake.allow_one_run(&id);
             self.engine.run_again(now, &id);
         }
         self.feed(Event::Due).await;

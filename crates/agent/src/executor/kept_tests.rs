@@ -36,7 +36,7 @@ async fn only_kept_vertices_remember_earlier_runs() {
     assert_eq!(remember_runs(&first).await, [false; 3], "at the start");
     assert_eq!(remember_runs(&first).await, [true; 3], "after a run");
     let mut kept = graph();
-    kept.keep(&first);
+    kept.reuse_unchanged_vertices(&first);
     assert_eq!(remember_runs(&kept).await, [true; 3], "kept over a swap");
     assert_eq!(remember_runs(&graph()).await, [false; 3], "new in a graph");
 }

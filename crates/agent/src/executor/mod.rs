@@ -306,7 +306,7 @@ impl Executor {
     /// Makes the next run read the mounts and `/etc/fstab` again. Call this whenever new work
     /// arrives, because either may have changed since the last run.
     fn invalidate_mount_cache(&mut self) {
-        self.prerequisites.mounts.expire();
+        self.prerequisites.mounts.invalidate();
     }
 
     /// Sends an event to the engine, and carries out all resulting commands. A command can cause
@@ -347,7 +347,7 @@ impl Executor {
                 self.services.held.end();
                 self.notes.announce_stop();
             }
-            Event::Revive => {
+            Event::RetryFailed => {
                 self.brake.revive(self.now(), |_| true);
                 self.monitors.retry();
                 self.failure_causes.revive();
@@ -467,7 +467,7 @@ impl Executor {
         for vertex in vertices {
             self.causes.set_next_cause(&vertex.resource, self.causes.input);
             // This run is requested, so the brake must not count it as part of a loop.
-            self.brake.grant(&vertex.resource);
+            self.brake.allow_one_run(&vertex.resource);
             self.feed(Event::Touched(vertex)).await;
         }
     }

@@ -89,7 +89,7 @@ impl Executor {
                 self.engine.unfinished_beside(vertex, waiting(parked), (MOUNT, is_above))?;
             format!("the home directory needs {mount} first")
         } else {
-            let file = resource.adds_to()?;
+            let file = resource.partly_managed_file()?;
             PLACES_OF_PACKAGES.iter().find(|place| file.starts_with(place) && !file.exists())?;
             let installs = |it: &Vertex| it.resource.relations().is_none_or(|it| !it.absent);
             let package =

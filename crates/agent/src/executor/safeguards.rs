@@ -63,7 +63,7 @@ impl Safeguards {
                 is_collected: vertex.origin != Origin::Local,
                 // The manifest of an archive says which of its files the ledger knows.
                 may_adopt: self.may_adopt && vertex.id.kind() != ARCHIVE,
-                made: Default::default(),
+                new_entries: Default::default(),
                 owner: self.owners.clone().describer(vertex.clone()),
             })
         })

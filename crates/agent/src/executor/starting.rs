@@ -231,8 +231,8 @@ impl Executor {
             refresh: draft.refresh,
             outbox: SentValues::default(),
             managed: paths
-                .as_known(surroundings.is_graph_whole)
-                .as_sure(surroundings.may_purge_old_files),
+                .with_whole_graph(surroundings.is_graph_whole)
+                .with_purge_of_old_files(surroundings.may_purge_old_files),
             mover: self.watches.mover(&draft.vertex),
             directories: OpenDirectories::default(),
             within: draft.within.take(),

@@ -288,7 +288,7 @@ impl ParsedFile {
             && self
                 .site
                 .as_ref()
-                .is_none_or(|site| site.last.as_ref().is_some_and(|last| last.is_whole))
+                .is_none_or(|site| site.last.as_ref().is_some_and(|last| last.knows_all_resources))
     }
 
     fn lacks_its_catalog(&self) -> bool {
@@ -303,7 +303,7 @@ impl ParsedFile {
         lacks_its_deploy
             || self.lacks_its_catalog()
             || last.is_some_and(|last| {
-                !last.is_whole
+                !last.knows_all_resources
                     && (!self.awaited().is_empty()
                         || last.findings.iter().any(Diagnostic::is_error))
             })
@@ -326,7 +326,8 @@ impl ParsedFile {
 
     /// The errors because of which the program, or a part of it, is that of an earlier expansion.
     pub(crate) fn stale(&self) -> impl Iterator<Item = &String> {
-        let kept = self.site.iter().flat_map(|site| &site.last).flat_map(|last| &last.kept);
+        let kept =
+            self.site.iter().flat_map(|site| &site.last).flat_map(|last| &last.fallback_errors);
         self.site.iter().flat_map(|site| &site.error).map(|error| &error.summary).chain(kept)
     }
 
@@ -432,7 +433,7 @@ impl ParsedFile {
         let warnings =
             new.findings.iter().filter(|it| !it.is_error() && !old.findings.contains(it));
         let mut report = site.source.sources().render_for_log(&Vec::from_iter(warnings.cloned()));
-        for why in new.kept.iter().filter(|why| !old.kept.contains(why)) {
+        for why in new.fallback_errors.iter().filter(|why| !old.fallback_errors.contains(why)) {
             report += &format!("\nerror: a declaration keeps its last result. Cause: {why}");
         }
         report

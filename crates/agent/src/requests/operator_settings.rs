@@ -71,7 +71,7 @@ pub struct SettingsRequests {
     /// The handle for cluster operations. `None` on a standalone agent.
     pub cluster: Option<Operator>,
     /// The current host labels, export policy and decommissioned hosts.
-    pub granted: watch::Receiver<Arc<OperatorSettings>>,
+    pub operator_settings: watch::Receiver<Arc<OperatorSettings>>,
     /// Sends the latest convergence records of all hosts to the agent's loop.
     pub convergence: watch::Sender<Reports>,
 }
@@ -163,7 +163,7 @@ impl SettingsRequests {
             hosts: read(hosts).await?,
             policy: read(policy).await?,
             keys: read(keys).await?,
-            proved: self.granted.borrow().proved,
+            proved: self.operator_settings.borrow().proved,
         })
     }
 
@@ -306,7 +306,7 @@ impl SettingsRequests {
 
     /// The names of all decommissioned hosts.
     fn decommissioned(&self) -> BTreeSet<String> {
-        self.granted.borrow().decommissioned().iter().map(HostName::to_string).collect()
+        self.operator_settings.borrow().decommissioned().iter().map(HostName::to_string).collect()
     }
 
     /// Decommissions a host, revokes its certificates and ends its tokens.
@@ -518,7 +518,7 @@ impl SettingsRequests {
             on: view.on,
             by: view.record.as_ref().map(|one| one.by.clone()),
             at: view.record.as_ref().map(|one| one.at),
-            proved: self.granted.borrow().proved,
+            proved: self.operator_settings.borrow().proved,
             users: view.users,
             grants: grants
                 .into_iter()
@@ -679,7 +679,7 @@ mod tests {
         SettingsRequests {
             store: Arc::new(MemoryStore::new()),
             cluster: None,
-            granted: granted(),
+            operator_settings: granted(),
             convergence,
         }
     }

@@ -347,7 +347,12 @@ mod tests {
     fn site() -> Site {
         let granted = watch::channel(Arc::default()).1;
         let convergence = watch::Sender::default();
-        Site { store: Arc::new(MemoryStore::new()), cluster: None, granted, convergence }
+        Site {
+            store: Arc::new(MemoryStore::new()),
+            cluster: None,
+            operator_settings: granted,
+            convergence,
+        }
     }
 
     #[tokio::test(flavor = "multi_thread")]

@@ -130,7 +130,7 @@ impl Preview {
             {
                 return Some(vertex.id.clone());
             }
-            if vertex.resource.adds_to() != Some(path) {
+            if vertex.resource.partly_managed_file() != Some(path) {
                 continue;
             }
             let graph = self.graph.clone();

@@ -351,7 +351,7 @@ pub enum ChangeKind {
 impl ChangeKind {
     /// Returns the words that describe the change in a message, such as "removing" in "removing
     /// h3".
-    pub fn doing(self) -> &'static str {
+    pub fn describe_action(self) -> &'static str {
         match self {
             ChangeKind::Add => "adding",
             ChangeKind::Promote => "promoting the learner",

@@ -161,7 +161,7 @@ fn state(host: &HostReport, report: &Report) -> String {
 fn waiting(out: &mut Lines<'_>, report: &Report, cluster: &Cluster) {
     match &cluster.pending {
         Some(ticket) => {
-            let (doing, host) = (ticket.kind.doing(), &ticket.host);
+            let (doing, host) = (ticket.kind.describe_action(), &ticket.host);
             let age = time::ago(ticket.started, report.at);
             let (by, why) = (&ticket.by, &ticket.why);
             out.fact("pending", &format!("{doing} {host} for {age} (by {by}): {why}"));

@@ -103,7 +103,7 @@ pub fn well(report: &Report, allow_gap: bool) -> Result<(), String> {
         return Err("no quorum".to_owned());
     };
     if let Some(ticket) = &cluster.pending {
-        return Err(format!("{} {}", ticket.kind.doing(), ticket.host));
+        return Err(format!("{} {}", ticket.kind.describe_action(), ticket.host));
     }
     for host in &cluster.hosts {
         let Some(member) = &host.member else { continue };

@@ -117,7 +117,7 @@ pub fn inputs(declared: &Program, setup: Setup) -> Option<Inputs> {
 }
 
 /// Whether a rule collects exported resources of Puppet.
-pub fn collects(program: &Program) -> bool {
+pub fn has_puppet_collector(program: &Program) -> bool {
     program.collect.iter().any(|rule| matches!(rule, CollectRule::Full(it) if it.kinds == [PUPPET]))
 }
 
@@ -284,7 +284,7 @@ impl Splice {
                 ));
             }
         }
-        if !catalog.asked.is_empty() && !collects(&self.declared) {
+        if !catalog.asked.is_empty() && !has_puppet_collector(&self.declared) {
             all.push(format!(
                 "the code collects {}, but sees only this host; add the collect rule \
                  `{{kind: puppet, where: {{host: NAME}}, allow: [power]}}`",

@@ -142,7 +142,7 @@ pub(super) fn local_vertex(
 }
 
 /// Returns the resource without any state from earlier runs, which a cached instance may have. An
-/// unchanged resource gets its state back later, from [`Graph::keep`].
+/// unchanged resource gets its state back later, from `reuse_unchanged_vertices`.
 fn without_run_state(resource: Arc<dyn Resource>) -> Arc<dyn Resource> {
     resource.fresh().unwrap_or(resource)
 }

@@ -112,7 +112,7 @@ impl Graph {
 
     /// Makes this graph share each unchanged vertex with the previous graph (`old`), through an
     /// `Arc`. Unchanged resources thus keep their state from earlier runs.
-    pub fn keep(&mut self, old: &Graph) {
+    pub fn reuse_unchanged_vertices(&mut self, old: &Graph) {
         for (id, vertex) in &mut self.vertices {
             if let Some(before) = old.vertices.get(id).filter(|before| *before == vertex) {
                 *vertex = Arc::clone(before);

@@ -87,7 +87,7 @@ pub struct ResourceSpec {
 
 impl ResourceSpec {
     /// The `noop` that takes the place of a hidden export in the order of a site.
-    pub fn placeholder_id(&self) -> ResourceId {
+    pub fn ordering_noop_id(&self) -> ResourceId {
         ResourceId::new("noop", format!("export of {} {}", self.id.kind(), self.id.name()))
     }
 

@@ -249,7 +249,7 @@ fn equal_vertex_keeps_its_resource() {
     Arc::make_mut(&mut changed.resources[1].meta).noop = true;
     let mut new = compiled(&changed, &[]).graph;
     let before = new.clone();
-    new.keep(&old);
+    new.reuse_unchanged_vertices(&old);
     let same = |one: &Graph, name: &str| {
         Arc::ptr_eq(&new.vertices[&id(name)].resource, &one.vertices[&id(name)].resource)
     };

@@ -85,7 +85,7 @@ pub enum Event {
     /// if no timer is due.
     Due,
     /// Runs all failed vertices again.
-    Revive,
+    RetryFailed,
     /// Whether the graph is complete. The value is `false` while resources from other hosts have
     /// yet to arrive, and the engine does not converge during that time. The default is `true`.
     Complete(bool),

@@ -192,7 +192,7 @@ impl Engine {
                 self.handle_run_end(now, RunEnd { vertex, run, result, sent });
             }
             Event::Due => self.handle_due_timers(now),
-            Event::Revive => self.rerun_failed_vertices(),
+            Event::RetryFailed => self.rerun_failed_vertices(),
             Event::Pause if self.mode == Mode::Active => self.mode = Mode::Paused,
             Event::Resume if self.mode == Mode::Paused => self.mode = Mode::Active,
             Event::Pause | Event::Resume => {}

@@ -318,7 +318,7 @@ impl<'a, 'g> Planner<'a, 'g> {
         }
 
         let path = &*entry.claim.object;
-        let undo_widens_access = privacy::undo_opens(entry, || self.is_private(path));
+        let undo_widens_access = privacy::undo_widens_access(entry, || self.is_private(path));
         if !undo_widens_access {
             return None;
         }

@@ -53,7 +53,7 @@ pub struct Input<'a> {
     /// This host, with its labels.
     pub me: &'a ThisHost,
     /// The operator's settings: host labels, decommissioned hosts and the export policy.
-    pub site: &'a Arc<OperatorSettings>,
+    pub operator_settings: &'a Arc<OperatorSettings>,
     /// The exports of all hosts.
     pub exports: &'a [Arc<Export>],
     /// Whether the agent has read all exports from the store.
@@ -186,14 +186,14 @@ impl LastInput {
         LastInput {
             version: input.version,
             me: input.me.clone(),
-            settings: Arc::clone(input.site),
+            settings: Arc::clone(input.operator_settings),
             overrides: input.overrides.clone(),
         }
     }
 
     fn matches(&self, input: &Input<'_>) -> bool {
         let has_same_sources =
-            self.version == input.version && Arc::ptr_eq(&self.settings, input.site);
+            self.version == input.version && Arc::ptr_eq(&self.settings, input.operator_settings);
         has_same_sources && self.me == *input.me && self.overrides == *input.overrides
     }
 }
@@ -236,7 +236,7 @@ impl Planner {
 
         // The resources after a rule can wait until the rule has found enough exports. With
         // `--noop`, no host publishes anything, so that wait might never end.
-        if input.overrides.noop && input.known.once {
+        if input.overrides.noop && input.known.was_complete {
             for place in &mut collection.places {
                 place.wait = None;
             }
@@ -281,7 +281,7 @@ impl Planner {
             program: input.program,
             version: input.version,
             me: input.me,
-            site: input.site,
+            operator_settings: input.operator_settings,
             exports: input.exports,
             awaited: &self.agent_reports.awaited_exports,
             known: input.known,
@@ -292,7 +292,7 @@ impl Planner {
         let collection = self.collector.step(now, collector_input);
 
         self.collector_status = CollectorStatus {
-            has_unread_exports: !input.known.once,
+            has_unread_exports: !input.known.was_complete,
             is_delaying_change: collection.is_waiting,
             next_step_at: collection.next_step_at,
             checked_exports: collection.judged,
@@ -305,7 +305,9 @@ impl Planner {
     /// compiled again.
     fn find_amendment(&self, input: &Input<'_>, collection: &Collection) -> Option<Vec<Vertex>> {
         // Exports of Puppet are input for Puppet's compiler, and have no vertices to replace.
-        if !self.has_same_structure(collection) || graph::catalog::collects(input.program) {
+        if !self.has_same_structure(collection)
+            || graph::catalog::has_puppet_collector(input.program)
+        {
             return None;
         }
         if input.overrides.is_empty() {
@@ -363,7 +365,7 @@ impl Planner {
 
         // Unchanged vertices keep their `Arc`, and with it their state from earlier runs. An
         // unchanged graph keeps its `Arc` too.
-        compiled.graph.keep(&self.graph);
+        compiled.graph.reuse_unchanged_vertices(&self.graph);
         if compiled.graph != *self.graph {
             self.graph = Arc::new(compiled.graph);
         }
@@ -441,7 +443,7 @@ impl Planner {
 
     /// Records that the agent has removed a collected resource because no host exports it any more.
     /// The next plan then does not remove the resource again.
-    pub fn removed(&mut self, id: &ResourceId) {
+    pub fn note_removal(&mut self, id: &ResourceId) {
         Arc::make_mut(&mut self.built_from.collected).retain(|resource| resource.id != *id);
         self.agent_reports.finished_removals.push(id.clone());
         // The resource is gone from `collected`, but is still in the graph. Force the next call to

@@ -69,7 +69,7 @@ impl OwnExports {
     }
 
     /// Ends the wait for each export that `will_not_come`. Returns whether there was one.
-    pub fn excuse(&mut self, will_not_come: impl Fn(&OwnExport) -> bool) -> bool {
+    pub fn stop_waiting_for(&mut self, will_not_come: impl Fn(&OwnExport) -> bool) -> bool {
         let mut has_excused = false;
         for own in self.missing.extract_if(.., |own| will_not_come(own)) {
             has_excused |= self.excused.insert(own.export.address.clone());

@@ -24,7 +24,7 @@ impl Planner {
     }
 
     /// Whether the last plan was computed from this version of the program, and for `me`.
-    pub fn is_of(&self, version: u64, me: &ThisHost) -> bool {
+    pub fn has_planned(&self, version: u64, me: &ThisHost) -> bool {
         self.built_from.input.as_ref().is_some_and(|last| last.version == version && last.me == *me)
     }
 

@@ -72,8 +72,16 @@ impl Place {
 
     fn step(&self, planner: &mut Planner, exports: &[Arc<Export>], overrides: &Overrides) -> Plan {
         let Place { program, version, me, site } = self;
-        let known = KnownExports { now: true, once: true };
-        let input = Input { program, version: *version, me, site, exports, known, overrides };
+        let known = KnownExports { is_complete: true, was_complete: true };
+        let input = Input {
+            program,
+            version: *version,
+            me,
+            operator_settings: site,
+            exports,
+            known,
+            overrides,
+        };
         planner.step(Duration::ZERO, input).expect("it compiles")
     }
 }
@@ -170,9 +178,16 @@ fn refused_graph_leaves_collected_resources_as_they_are() {
     let exports = [export("h2", "a", "x")];
     let first = good.step(&mut planner, &exports, &overrides);
     let Place { program, version, me, site } = &bad;
-    let known = KnownExports { now: true, once: true };
-    let input =
-        Input { program, version: *version, me, site, exports: &[], known, overrides: &overrides };
+    let known = KnownExports { is_complete: true, was_complete: true };
+    let input = Input {
+        program,
+        version: *version,
+        me,
+        operator_settings: site,
+        exports: &[],
+        known,
+        overrides: &overrides,
+    };
     let found = planner.step(Duration::ZERO, input).err().expect("it is declared twice");
     assert_eq!(found[0].message, "file[/d] is declared twice for this host");
     assert_eq!(planner.collected().len(), 1);
@@ -248,7 +263,7 @@ fn removed_resource_leaves_the_graph_with_the_next_step() {
     let removing = place.step(&mut planner, std::slice::from_ref(&b), &overrides);
     assert_eq!(removing.graph.vertices.len(), 2, "one of them removes the file");
     let gone = planner.collected().iter().find(|one| one.gone).expect("it is removed").id.clone();
-    planner.removed(&gone);
+    planner.note_removal(&gone);
     let after = place.step(&mut planner, &[b], &overrides);
     assert!(!after.graph.vertices.contains_key(&gone) && after.graph.vertices.len() == 1);
 }

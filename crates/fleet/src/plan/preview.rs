@@ -450,10 +450,11 @@ fn settled(
 ) -> Result<(Arc<Graph>, Omitted), Vec<Diagnostic>> {
     let me = this_host(&scene.site, host);
     let (site, overrides) = (&scene.site, &Overrides::default());
-    let known = KnownExports { now: true, once: true };
+    let known = KnownExports { is_complete: true, was_complete: true };
     // A preview plans each of its programs at another time.
     let version = now.as_secs();
-    let input = Input { program, version, me: &me, site, exports, known, overrides };
+    let input =
+        Input { program, version, me: &me, operator_settings: site, exports, known, overrides };
     let mut plan = planner.step(now, input)?;
     for _ in 0..WAITS_MAX {
         let Some(next) = planner.next_step_at().filter(|_| planner.is_waiting()) else { break };

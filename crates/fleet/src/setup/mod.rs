@@ -123,7 +123,7 @@ pub(super) fn machine_name() -> Option<HostName> {
 fn rename(state_dir: &Path, host: &HostName) -> Result<(), CommandError> {
     let Some(owner) = owner(state_dir).filter(|owner| owner != host) else { return Ok(()) };
     let folder = state_folder::open(state_dir, &owner)?;
-    folder.keep()?;
+    folder.persist()?;
     let renamed = folder.update(|identity| identity.hostname = host.to_string());
     renamed.map(drop).map_err(CommandError::of("rename the host"))
 }

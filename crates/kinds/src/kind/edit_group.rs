@@ -205,7 +205,7 @@ mod tests {
                 }),
                 is_collected: false,
                 may_adopt: false,
-                made: Mutex::default(),
+                new_entries: Mutex::default(),
             };
             let recorder = Some(Arc::new(recorder));
             let cx = Context { recorder, edits: group.clone(), ..context() };

@@ -44,7 +44,7 @@ impl PathsInGraph {
     /// Sets whether the list of managed paths is complete. Pass false while this host may still
     /// collect more resources from other hosts.
     #[must_use]
-    pub fn as_known(self, whole: bool) -> Self {
+    pub fn with_whole_graph(self, whole: bool) -> Self {
         PathsInGraph { whole, ..self }
     }
 
@@ -52,13 +52,13 @@ impl PathsInGraph {
     /// this host collected earlier. That can happen if the state directory was lost or `--collect`
     /// was omitted.
     #[must_use]
-    pub fn as_sure(self, sure: bool) -> Self {
+    pub fn with_purge_of_old_files(self, sure: bool) -> Self {
         PathsInGraph { sure, ..self }
     }
 
     /// Whether `purge` may treat every file that is not in the graph as unmanaged. The result is
     /// false if the graph might lack files that this host collected earlier, for example because
-    /// the state directory was lost (see [`PathsInGraph::as_sure`]). In that case, `purge` spares
+    /// the state directory was lost (see [`PathsInGraph::with_purge_of_old_files`]). In that case, `purge` spares
     /// the files that it found on its first run, and removes only files that appear later.
     pub fn is_sure(&self) -> bool {
         self.sure

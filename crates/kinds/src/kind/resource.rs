@@ -66,7 +66,7 @@ pub trait Resource: Send + Sync + Debug {
 
     /// The file of which the resource manages only a part, such as one line. The agent does not let
     /// the resource create that file while a package may still install it.
-    fn adds_to(&self) -> Option<&Path> {
+    fn partly_managed_file(&self) -> Option<&Path> {
         None
     }
 

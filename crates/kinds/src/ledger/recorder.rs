@@ -37,7 +37,7 @@ pub struct Recorder {
     /// [`Recorder::note_unchanged`].
     pub may_adopt: bool,
     /// The numbers of the entries that this run has added to the ledger.
-    pub made: Mutex<Vec<u64>>,
+    pub new_entries: Mutex<Vec<u64>>,
 }
 
 impl Recorder {
@@ -98,7 +98,7 @@ impl Recorder {
     }
 
     fn lock_new_entries(&self) -> MutexGuard<'_, Vec<u64>> {
-        self.made.lock().unwrap_or_else(PoisonError::into_inner)
+        self.new_entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

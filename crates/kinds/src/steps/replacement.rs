@@ -158,7 +158,7 @@ impl Replacement {
     /// Undoes what the failed run has done, because that may have taken the place.
     async fn take_back(&self, any: &UndoStep, cx: &Context) {
         let Some(recorder) = &cx.recorder else { return };
-        let made = locked(&recorder.made).clone();
+        let made = locked(&recorder.new_entries).clone();
         let step = UndoStep {
             resource: self.newcomer.id.to_string(),
             entries: made.into_iter().rev().collect(),
@@ -259,8 +259,8 @@ impl Resource for Replacement {
         self.resource.further_paths()
     }
 
-    fn adds_to(&self) -> Option<&Path> {
-        self.resource.adds_to()
+    fn partly_managed_file(&self) -> Option<&Path> {
+        self.resource.partly_managed_file()
     }
 
     /// Each attempt causes events, and interrupts the old object. So no event repeats a failure.

@@ -154,7 +154,7 @@ impl UndoStep {
     pub async fn is_redone_by(&self, entries: &[Entry], new: &dyn Resource, cx: &Context) -> bool {
         let mut all = Vec::new();
         for entry in entries.iter().filter(|entry| !entry.claim.aspect.is_frame()) {
-            if !entry.claim.aspect.is_edit() || entry.claim.path() != new.adds_to() {
+            if !entry.claim.aspect.is_edit() || entry.claim.path() != new.partly_managed_file() {
                 return false;
             }
             let job = UndoJob { entry: entry.clone(), cx: cx.clone(), needs: self.needs.clone() };
@@ -202,7 +202,9 @@ impl Swap {
         let mut all = Vec::new();
         for (at, step) in certain.iter().chain(possible.iter()).enumerate() {
             for entry in step.due() {
-                if entry.claim.aspect.is_edit() && entry.claim.path() == self.resource.adds_to() {
+                if entry.claim.aspect.is_edit()
+                    && entry.claim.path() == self.resource.partly_managed_file()
+                {
                     let job = UndoJob { entry, cx: cx.clone(), needs: step.needs.clone() };
                     all.push(OldEdit {
                         step: step.clone(),
@@ -235,8 +237,8 @@ impl Resource for Swap {
         self.resource.further_paths()
     }
 
-    fn adds_to(&self) -> Option<&Path> {
-        self.resource.adds_to()
+    fn partly_managed_file(&self) -> Option<&Path> {
+        self.resource.partly_managed_file()
     }
 
     fn observe(&self) -> Option<u64> {

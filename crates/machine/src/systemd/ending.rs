@@ -59,7 +59,7 @@ async fn own_unit() -> Result<OwnedObjectPath, Error> {
 
 /// Runs while the agent stops. If that stop is the only job that runs, a `systemctl` of a command
 /// can only be waiting for it. This ends such a `systemctl`. Its job stays in the queue.
-pub async fn end_waits_for_the_agent() {
+pub async fn cancel_deadlocked_systemctls() {
     let mut before = Vec::new();
     loop {
         tokio::time::sleep(LOOK_EVERY).await;

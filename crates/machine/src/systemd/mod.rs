@@ -17,7 +17,9 @@ pub mod vitals;
 
 use std::path::{Path, PathBuf};
 
-pub use self::ending::{Ending, SHUTS_DOWN, end_waits_for_the_agent, ending, is_shutting_down};
+pub use self::ending::{
+    Ending, SHUTS_DOWN, cancel_deadlocked_systemctls, ending, is_shutting_down,
+};
 pub use self::install::unit_with_alias;
 pub use self::manager::definitions_version;
 pub use self::name::UnitName;

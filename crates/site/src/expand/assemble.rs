@@ -57,7 +57,7 @@ pub(super) fn assemble_program(
         }
         // `kept` lists the errors of the declarations that keep their last good result.
         if let Some(error) = &placed.expanded.fallback_error {
-            expansion.kept.push(error.clone());
+            expansion.fallback_errors.push(error.clone());
         }
     }
 
@@ -67,7 +67,7 @@ pub(super) fn assemble_program(
     assembler.add_edges(linked_items);
     let (program, sink) = assembler.finish(last_checked);
 
-    expansion.is_whole = knows_all_resources(walk, &program);
+    expansion.knows_all_resources = knows_all_resources(walk, &program);
 
     // Only the errors of the assembly reject the program. A declaration with an error has already
     // been replaced by its last good result, or by a stand-in that fails.
@@ -283,7 +283,7 @@ impl<'w> Assembler<'w> {
     /// Adds the ordering noop of a hidden resource. A hidden resource is not a vertex of the graph,
     /// so its export is published when this `noop` has run.
     fn add_ordering_noop(&mut self, spec: &ResourceSpec, placed: &Placed<'_>) -> Member {
-        let mut noop = bare_noop(spec.placeholder_id().name().to_owned(), spec.span);
+        let mut noop = bare_noop(spec.ordering_noop_id().name().to_owned(), spec.span);
         if self.applied.contains_key(&noop.id) {
             return Member::Resource(noop.id);
         }

@@ -141,7 +141,7 @@ impl Expander<'_> {
         }
 
         // Charge the item's memory to the budget.
-        work.keep(ITEM_BYTES);
+        work.charge_bytes(ITEM_BYTES);
     }
 
     /// Records a few findings of an item, and at most one for each place. If the first error of the

@@ -90,7 +90,7 @@ impl<'a> Filler<'a> {
     pub(super) fn fill_form(&mut self, form: &Form) -> Option<Node> {
         let data = match &form.shape {
             Shape::Scalar { text, plain } => {
-                self.work.keep(text.len());
+                self.work.charge_bytes(text.len());
                 Data::Scalar { text: text.clone(), plain: *plain }
             }
             // Only variables, parameters and items have these.

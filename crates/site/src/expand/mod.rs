@@ -294,9 +294,9 @@ pub struct Expansion {
     /// The errors and warnings for this host.
     pub findings: Vec<Diagnostic>,
     /// The errors of the declarations that keep their last result, one line each.
-    pub kept: Vec<String>,
+    pub fallback_errors: Vec<String>,
     /// Whether the program has the real fields of all resources. Until then, `purge` must wait.
-    pub is_whole: bool,
+    pub knows_all_resources: bool,
     /// The parts of the program that contain secrets.
     pub secret_holders: SecretHolders,
 }

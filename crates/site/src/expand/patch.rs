@@ -53,7 +53,7 @@ impl Assembled {
         let edited = self.edited_resources(walk, last_checked)?;
         // The placeholder of a hidden export changes with it.
         for hidden in edited.iter().filter(|spec| is_hidden(spec)) {
-            let placeholder = hidden.placeholder_id();
+            let placeholder = hidden.ordering_noop_id();
             if current.resources.iter().any(|spec| spec.id == placeholder) {
                 return None;
             }

@@ -257,7 +257,7 @@ impl Walk<'_> {
     fn count_against_limits(&mut self, expanded: &Expanded, span: Span) -> Result<(), Diagnostic> {
         self.item_count += expanded.items.len();
         // Charge the budget even for a declaration without items, because it takes time too.
-        self.work.keep(DECLARATION_COST);
+        self.work.charge_bytes(DECLARATION_COST);
 
         let error = if self.item_count > ITEMS_MAX {
             too_many(span, RESOURCES_MAX, "resources")

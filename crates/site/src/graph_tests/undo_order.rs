@@ -89,7 +89,7 @@ impl Change {
             let Some(undo) = kind::find_undo(vertex.id.kind()) else { continue };
             let is_older = self.older.contains(&vertex.id.name());
             for claim in undo.claims(&vertex.id, &vertex.fields) {
-                let is_edit = vertex.resource.adds_to().is_some();
+                let is_edit = vertex.resource.partly_managed_file().is_some();
                 let is_file = vertex.id.kind() == "file";
                 if (is_edit && claim.aspect.is_frame())
                     || (is_file && !is_older && claim.aspect == Part::Content)

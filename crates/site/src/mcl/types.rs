@@ -70,7 +70,7 @@ impl Types {
     }
 
     pub(super) fn add(&mut self, shape: Shape, parts: &[TypeId]) -> TypeId {
-        self.work.keep(STEP + size_of_val(parts));
+        self.work.charge_bytes(STEP + size_of_val(parts));
         self.nodes.push(Node { shape, parts: parts.into(), same: self.nodes.len() });
         self.nodes.len() - 1
     }
@@ -124,7 +124,7 @@ impl Types {
         let Some(left) = room.checked_sub(1) else { return open.clone() };
         *room = left;
         let (shape, parts) = self.get(id);
-        self.work.keep(STEP * parts.len());
+        self.work.charge_bytes(STEP * parts.len());
         let mut parts: Vec<Type> =
             parts.iter().map(|part| self.written(*part, open, room)).collect();
         match shape {
@@ -145,7 +145,7 @@ impl Types {
     }
 
     fn step(&mut self, level: usize) -> Result<(), Clash> {
-        self.work.keep(STEP / 2);
+        self.work.charge_bytes(STEP / 2);
         if level >= LEVELS_MAX || self.work.is_spent() { Err(Clash::TooLarge) } else { Ok(()) }
     }
 

@@ -40,7 +40,7 @@ use quorate_base::ident::HostName;
 use quorate_base::store::{Compare, LeaseId, Op, Store, StoreError, Txn};
 use quorate_cluster::leader::writes::NameClaim;
 use quorate_exchange::exports::convergence::ConvergenceRecord;
-use quorate_exchange::exports::publish::presence::{AgentInstance, PresenceState, standing};
+use quorate_exchange::exports::publish::presence::{AgentInstance, PresenceState, presence_state};
 use quorate_exchange::exports::publish::wanted::WantedExport;
 use quorate_exchange::exports::records::keys;
 use quorate_exchange::exports::{ExportTopic, OperatorSettings};
@@ -236,8 +236,12 @@ impl Publisher {
         }
 
         // After a rejected write, pause. Only the loss of the host name is handled immediately.
-        let presence =
-            standing(&self.me, stored.present.as_ref(), &stored.exports, state.exports_written);
+        let presence = presence_state(
+            &self.me,
+            stored.present.as_ref(),
+            &stored.exports,
+            state.exports_written,
+        );
         if let Some(pause_end) = state.refusal.as_ref().and_then(Refusal::paused_until)
             && !matches!(presence, PresenceState::Taken { .. })
         {

@@ -76,7 +76,7 @@ fn nothing_goes(seen: &DecisionInput) -> Option<String> {
     let (kind, host) = seen.ticket.as_ref()?;
     Some(format!(
         "waiting for another membership change to finish ({} {host})",
-        kind.doing()
+        kind.describe_action()
     ))
 }
 

@@ -119,7 +119,7 @@ async fn apply(round: &Round<'_>, ticket: &OpenTicket) -> Result<Option<OpenTick
     let change = &ticket.change;
     let why = RemovalReason::for_log(&change.why);
     // For example: "promoting the learner h3: it is ready".
-    tracing::info!("{} {}: {why}", change.kind.doing(), change.host);
+    tracing::info!("{} {}: {why}", change.kind.describe_action(), change.host);
     let rpc = &round.context.rpc;
     let url = &round.context.own_url;
     let response = match change.kind {

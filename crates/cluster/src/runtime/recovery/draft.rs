@@ -70,7 +70,7 @@ mod tests {
     fn failed_install_puts_the_old_data_back() {
         let state = tempfile::tempdir().unwrap();
         let folder = state_folder::open(state.path(), &HostName::parse("h1").unwrap()).unwrap();
-        folder.keep().unwrap();
+        folder.persist().unwrap();
         let draft = Draft::new(&folder, "etcd.restored").unwrap();
         for (data, text) in [(draft.path(), "new"), (&folder.etcd_dir(), "old")] {
             fs::create_dir(data).unwrap();

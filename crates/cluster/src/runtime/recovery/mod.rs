@@ -143,7 +143,7 @@ async fn lost_quorum(
     }
     let found = survey(folder, etcd, from).await?;
     recovery::judge(&found).map_err(Failure::Refused)?;
-    folder.keep().map_err(|why| why.to_string())?;
+    folder.persist().map_err(|why| why.to_string())?;
     let archive =
         set_aside(folder).map_err(|why| format!("cannot copy the old data to archive/: {why}"))?;
     let said = recovery::sentence(&found, &archive.display().to_string());

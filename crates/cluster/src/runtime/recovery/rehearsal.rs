@@ -136,7 +136,7 @@ mod tests {
         let paths = names.map(|name| place.path().join(name));
         let [killed, _running, other] = paths.each_ref().map(|path| {
             let folder = state_folder::open(path, &HostName::parse("h1").unwrap()).unwrap();
-            folder.keep().unwrap();
+            folder.persist().unwrap();
             folder
         });
         drop((killed, other));

@@ -153,7 +153,7 @@ pub(super) async fn create(
             folder.path().display()
         )));
     }
-    folder.keep().map_err(|why| why.to_string())?;
+    folder.persist().map_err(|why| why.to_string())?;
     let token = Uuid::new_v4().to_string();
     identity.phase = Phase::Member;
     identity.cluster_uuid = Some(uuid.to_owned());

@@ -123,7 +123,7 @@ impl Taken {
 }
 
 /// Creates the state directory if needed, and locks it until the result is dropped. Call
-/// [`StateFolder::keep`] to make this function's changes permanent. Otherwise, dropping the
+/// [`StateFolder::persist`] to make this function's changes permanent. Otherwise, dropping the
 /// [`StateFolder`] restores the lock file, and removes the new directories if they are empty.
 ///
 /// # Errors
@@ -168,19 +168,19 @@ impl StateFolder {
     /// # Errors
     /// The directory or the identity cannot be written. A full disk is no error if the file is
     /// unchanged.
-    pub fn keep(&self) -> Result<(), StartError> {
+    pub fn persist(&self) -> Result<(), StartError> {
         match self.keep_unless(|_, _| false) {
-            Err(error) if error.is_disk_full() => self.keep_alone(),
+            Err(error) if error.is_disk_full() => self.persist_standalone(),
             kept => kept,
         }
     }
 
-    /// Like [`StateFolder::keep`], but for a standalone agent. It skips the write and the fsync if
+    /// Like [`StateFolder::persist`], but for a standalone agent. It skips the write and the fsync if
     /// `identity.json` is unchanged. That is safe because no other host relies on the file.
     ///
     /// # Errors
     /// The directory or the identity cannot be written.
-    pub fn keep_alone(&self) -> Result<(), StartError> {
+    pub fn persist_standalone(&self) -> Result<(), StartError> {
         self.keep_unless(|file, text| fs::read(file).is_ok_and(|found| found == text))
     }
 
@@ -254,7 +254,7 @@ impl StateFolder {
         self.guard().clone()
     }
 
-    /// Changes the content of `identity.json`. Until [`StateFolder::keep`] has been called, changes
+    /// Changes the content of `identity.json`. Until [`StateFolder::persist`] has been called, changes
     /// are made only in memory. Afterwards, each change is on disk when this function returns.
     ///
     /// # Errors
@@ -561,7 +561,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("deep/state");
         let first = open(&path, &host("h1")).unwrap();
-        first.keep().unwrap();
+        first.persist().unwrap();
         let said = open(&path, &host("h2")).unwrap_err();
         assert_eq!(said.exit_code(), 3);
         let text = said.to_string();
@@ -579,7 +579,7 @@ mod tests {
         for (name, chosen) in [("web1", true), ("db1", false)] {
             let folder = open(&dir.path().join(name), &host(name)).unwrap();
             folder.note_name(chosen).unwrap();
-            folder.keep().unwrap();
+            folder.persist().unwrap();
         }
         let found = of_former_name(dir.path());
         assert_eq!(found, Some((dir.path().join("db1"), "db1".to_owned())));
@@ -590,7 +590,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("state");
         let folder = open(&path, &host("h1")).unwrap();
-        folder.keep().unwrap();
+        folder.persist().unwrap();
         let mode = fs::metadata(&path).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o700);
         let instance = folder.identity().instance;
@@ -610,7 +610,7 @@ mod tests {
         drop(folder);
         assert!(!dir.path().join("deep").exists());
         let folder = open(&path, &host("h1")).unwrap();
-        folder.keep().unwrap();
+        folder.persist().unwrap();
         drop(folder);
         let seen = || ["lock", "identity.json"].map(|name| fs::read(path.join(name)).unwrap());
         fs::write(path.join("lock"), "h1 (pid 1, started 00:00 UTC)\n").unwrap();

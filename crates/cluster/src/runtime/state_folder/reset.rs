@@ -75,7 +75,7 @@ pub fn run(
 /// The directory is in use by an agent, or the file system reported an error.
 pub fn forget(path: &Path, host: &HostName, why: &str, keep: Keep) -> Result<Reset, StartError> {
     let folder = state_folder::open(path, host)?;
-    folder.keep()?;
+    folder.persist()?;
     let before = folder.identity();
     let archive = archive_path(folder.path(), why);
     let failed =
@@ -118,7 +118,7 @@ fn archive(path: &Path, host: &HostName, why: &str, names: &[&str]) -> Result<()
         return Ok(());
     }
     let folder = state_folder::open(path, host)?;
-    folder.keep()?;
+    folder.persist()?;
     set_aside(folder.path(), &archive_path(folder.path(), why), names.iter().copied())
         .map_err(|source| StartError::Io { what: "cannot archive", path: path.into(), source })
 }
@@ -197,7 +197,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let host = HostName::parse("h1").unwrap();
         let folder = state_folder::open(dir.path(), &host).unwrap();
-        folder.keep().unwrap();
+        folder.persist().unwrap();
         fs::create_dir_all(folder.etcd_dir().join("member/wal")).unwrap();
         fs::write(folder.etcd_dir().join("member/wal/0.wal"), "data").unwrap();
         folder.remember_endpoints(&["http://a:1".into()]).unwrap();
@@ -236,9 +236,9 @@ mod tests {
 
         run(dir.path(), &host, "copied", true).unwrap();
         // A service may start once more with the old name, and a further reset may follow.
-        state_folder::open(dir.path(), &host).unwrap().keep().unwrap();
+        state_folder::open(dir.path(), &host).unwrap().persist().unwrap();
         run(dir.path(), &host, "rejoin", false).unwrap();
-        state_folder::open(dir.path(), &clone).unwrap().keep().unwrap();
+        state_folder::open(dir.path(), &clone).unwrap().persist().unwrap();
         assert_eq!(owner(dir.path()), Ok(clone));
         state_folder::open(dir.path(), &host).unwrap_err();
     }

@@ -262,7 +262,7 @@ impl Brake {
     }
 
     /// Gives a resource one run whatever its loop, because an operator or a schedule asks for it.
-    pub fn grant(&mut self, id: &ResourceId) {
+    pub fn allow_one_run(&mut self, id: &ResourceId) {
         if let Some(record) = self.records.get_mut(id) {
             record.origin = None;
         }

@@ -152,7 +152,7 @@ fn revive_reruns_all_failed_vertices() {
     world.unchanged("c");
     world.fails("d");
     world.commands();
-    world.send(Event::Revive);
+    world.send(Event::RetryFailed);
     assert_eq!(world.commands(), "run:a run:b run:d");
 }
 

@@ -350,7 +350,7 @@ impl Model {
                 self.finished(vertex, *run, result.clone(), sent);
             }
             Event::Due => self.come_due(&mut expected),
-            Event::Revive => {
+            Event::RetryFailed => {
                 let clock = self.clock;
                 for id in self.failed() {
                     self.vertices.get_mut(&id).expect("it has a state").trigger_run(clock);

@@ -60,7 +60,7 @@ enum Op {
     /// Time passes, but the engine receives no event.
     PassSilently(u64),
     OutdatedEvents(usize),
-    Revive,
+    RetryFailed,
     Complete(bool),
     Stop,
     Hurry,
@@ -84,7 +84,7 @@ fn op(dice: &mut Dice) -> Op {
         82..89 => Op::Resume,
         89..94 => Op::Pass(seed % 1_500),
         94..96 => Op::PassSilently(seed % 1_500),
-        96 => Op::Revive,
+        96 => Op::RetryFailed,
         97 => Op::Complete(seed % 3 > 0),
         _ => Op::OutdatedEvents(pick),
     }
@@ -231,7 +231,7 @@ impl Schedule {
                 Ok(())
             }
             Op::OutdatedEvents(pick) => self.send_outdated_events(pick),
-            Op::Revive => self.send_twice(Event::Revive),
+            Op::RetryFailed => self.send_twice(Event::RetryFailed),
             Op::Complete(complete) => self.send_twice(Event::Complete(complete)),
             Op::Stop => self.send_twice(Event::Stop),
             Op::Hurry => self.send_twice(Event::Hurry),

@@ -37,7 +37,7 @@ impl<'a> Order<'a> {
 
     /// Whether a resource only shares its file with old edits, and replaces none of them.
     pub(super) fn is_bystander(&self, vertex: &Vertex, at: &AtPath<'_>) -> bool {
-        let only_removes = || is_edit(vertex) && vertex.resource.adds_to().is_none();
+        let only_removes = || is_edit(vertex) && vertex.resource.partly_managed_file().is_none();
         at.has_only_edits()
             && (!self.is_new(&vertex.id) || only_removes())
             && self.earlier_self(vertex).is_none()
@@ -45,7 +45,7 @@ impl<'a> Order<'a> {
 
     fn can_swap(&self, vertex: &Vertex) -> bool {
         is_edit(vertex)
-            && vertex.resource.adds_to().is_some()
+            && vertex.resource.partly_managed_file().is_some()
             && self.replaces(vertex)
             // An agent that was killed during `validate` has left an entry for the new value.
             && (self.is_new(&vertex.id) || self.earlier_self(vertex).is_some())

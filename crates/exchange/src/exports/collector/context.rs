@@ -51,7 +51,7 @@ impl<'a> Context<'a> {
         rules: &'a Rules,
         local: &'a LocalIndex,
     ) -> Self {
-        let Input { me, site, exports, applied, awaited, known, .. } = *input;
+        let Input { me, operator_settings: site, exports, applied, awaited, known, .. } = *input;
         static NO_WITHDRAWALS: BTreeSet<String> = BTreeSet::new();
         static NO_EXPORTS: BTreeSet<Address> = BTreeSet::new();
         Context {

@@ -205,7 +205,7 @@ impl Holds {
         context: &Context<'_>,
         rules: BTreeSet<Arc<str>>,
     ) -> BTreeSet<Arc<str>> {
-        if context.known.now {
+        if context.known.is_complete {
             self.released_rules.retain(|rule| rules.contains(rule));
         }
         self.with_lost_export = rules;
@@ -250,7 +250,7 @@ impl Holds {
             } else {
                 // The `wait` setting takes effect only once all exports are known. Until then, the
                 // rule applies each change immediately.
-                *settled = context.known.now.then_some(Settled { exports, change: None });
+                *settled = context.known.is_complete.then_some(Settled { exports, change: None });
             }
         }
         waiting
@@ -281,7 +281,7 @@ impl Holds {
         for (at, found) in found.into_iter().enumerate() {
             let Rule::Full(rule) = &context.rules.all[at] else { continue };
             let guard = &mut self.of(&rule.declared).guard;
-            let violation = if context.known.once && !blocked.contains(&rule.declared.id) {
+            let violation = if context.known.was_complete && !blocked.contains(&rule.declared.id) {
                 guard.check(context, at, rule, found)
             } else {
                 guard.check_incomplete(rule, found, context.now)

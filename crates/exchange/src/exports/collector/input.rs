@@ -18,7 +18,7 @@ pub struct Input<'a> {
     /// This host.
     pub me: &'a ThisHost,
     /// The operator's settings: host labels, decommissioned hosts and the export policy.
-    pub site: &'a Arc<OperatorSettings>,
+    pub operator_settings: &'a Arc<OperatorSettings>,
     /// All live (not expired) exports, sorted by their field `address`.
     pub exports: &'a [Arc<Export>],
     /// The versions of exports that this host cannot use yet.
@@ -51,7 +51,7 @@ impl<'a> Input<'a> {
             program,
             version: 0,
             me,
-            site,
+            operator_settings: site,
             exports,
             awaited: &[],
             known: KnownExports::default(),
@@ -67,16 +67,16 @@ impl<'a> Input<'a> {
 pub struct KnownExports {
     /// Whether the list of exports is complete now. If so, an export that is missing from the list
     /// was withdrawn.
-    pub now: bool,
+    pub is_complete: bool,
     /// Whether all exports have been read at least once, possibly before the agent restarted.
-    pub once: bool,
+    pub was_complete: bool,
 }
 
 impl Default for KnownExports {
     /// By default, the list of exports is treated as possibly incomplete. An export that is missing
     /// from the list therefore does not count as withdrawn.
     fn default() -> Self {
-        KnownExports { now: false, once: true }
+        KnownExports { is_complete: false, was_complete: true }
     }
 }
 

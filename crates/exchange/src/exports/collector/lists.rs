@@ -42,7 +42,7 @@ pub(super) fn update_members(
     holds: &mut Holds,
 ) -> Vec<CollectedList> {
     let mut lists = Vec::new();
-    if !context.known.once || context.rules.policy.is_err() {
+    if !context.known.was_complete || context.rules.policy.is_err() {
         return lists;
     }
 

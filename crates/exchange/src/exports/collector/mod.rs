@@ -247,7 +247,7 @@ impl Collector {
     fn compile_rules(&mut self, now: Duration, input: &Input<'_>) -> bool {
         let changed = self.changes_in(input);
         self.version = Some(input.version);
-        self.compiled_for = Some((input.me.clone(), Arc::clone(input.site)));
+        self.compiled_for = Some((input.me.clone(), Arc::clone(input.operator_settings)));
 
         // The name and the labels of this host decide which part of the file applies here.
         let has_new_program = changed.program || changed.this_host;
@@ -264,7 +264,7 @@ impl Collector {
             self.local_index = Arc::default();
         }
         let policy = if changed.policy {
-            Arc::new(compile_policy(&input.site.policy))
+            Arc::new(compile_policy(&input.operator_settings.policy))
         } else {
             Arc::clone(&self.rules.policy)
         };
@@ -295,7 +295,7 @@ impl Collector {
         };
 
         // Usually the settings are the same `Arc`, which saves a comparison of all hosts.
-        let new = input.site;
+        let new = input.operator_settings;
         let may_differ = !Arc::ptr_eq(old, new);
         InputChanges {
             program,

@@ -136,7 +136,7 @@ fn of_earlier_runs(
         LazyCell::new(|| wanted::wanted(context.program, context.me, &context.settings.policy));
     let mut going = Vec::new();
     pending.retain(|one| {
-        let stays = !context.known.now;
+        let stays = !context.known.is_complete;
         let rule =
             removing(context.rules).find(|rule| one.rule.as_ref() == Some(&rule.declared.id));
         let found = rule.zip(kind::find(one.id.kind()));
@@ -230,7 +230,7 @@ fn removal(
     }
     // A missing export may simply not have arrived yet. So remove the resource only after this host
     // has read all exports.
-    if context.known.now { Removal::Goes } else { Removal::Stays }
+    if context.known.is_complete { Removal::Goes } else { Removal::Stays }
 }
 
 /// Lists the removals that the agent saves on disk. The agent needs them if an export is withdrawn

@@ -256,7 +256,7 @@ fn rule_results(
 ) -> BTreeMap<Arc<str>, RuleResult> {
     let mut results = BTreeMap::new();
     for rule in context.rules.full_rules().map(|rule| &rule.declared) {
-        if !context.known.once || loading_rules.contains(&rule.id) {
+        if !context.known.was_complete || loading_rules.contains(&rule.id) {
             continue;
         }
         let lacks_resource = rule.gather.as_ref().is_some_and(|gather| {

@@ -89,7 +89,7 @@ pub enum PresenceState {
 /// process last published exports. Any other process that has published after that revision must be
 /// using a copy of the state directory. Before this process has published anything, `written` is 0
 /// and this check is skipped.
-pub fn standing(
+pub fn presence_state(
     me: &AgentInstance,
     present: Option<&Present>,
     own: &StoredExports,
@@ -150,7 +150,7 @@ mod tests {
         ];
         for (given, wanted) in cases {
             let present = given.map(|(presence, lease)| Present { presence, revision: 7, lease });
-            let found = standing(&me(), present.as_ref(), &StoredExports::default(), 0);
+            let found = presence_state(&me(), present.as_ref(), &StoredExports::default(), 0);
             assert_eq!(found, wanted, "{present:?}");
         }
     }
@@ -161,7 +161,7 @@ mod tests {
         let present = Present { presence, revision: 7, lease: Some(LeaseId(5)) };
         let found = |at| {
             let me = AgentInstance { named_at: Some(at), ..me() };
-            standing(&me, Some(&present), &StoredExports::default(), 0)
+            presence_state(&me, Some(&present), &StoredExports::default(), 0)
         };
         assert_eq!(found(8), PresenceState::Inherited { session: "s".to_owned(), revision: 7 });
         assert_eq!(found(6), PresenceState::Taken { by: Rival::Instance("other".to_owned()) });
@@ -186,7 +186,7 @@ mod tests {
             let publisher = Some(Publisher::new(&session, 1));
             let own =
                 StoredExports { revision: Some(revision), publisher, ..StoredExports::default() };
-            let found = standing(&me(), Some(&present), &own, written);
+            let found = presence_state(&me(), Some(&present), &own, written);
             assert_eq!(found == PresenceState::Taken { by: Rival::Copy }, copied, "{why}");
         }
     }

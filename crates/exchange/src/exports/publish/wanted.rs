@@ -208,7 +208,7 @@ fn awaited_resource(
     if noop_ids.is_empty() {
         return None;
     }
-    let placeholder = resource.placeholder_id();
+    let placeholder = resource.ordering_noop_id();
     noop_ids.contains(&placeholder).then_some(placeholder)
 }
 

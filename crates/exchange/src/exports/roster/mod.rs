@@ -179,7 +179,7 @@ impl Roster {
 
     /// Stops waiting for more records from the host `name`. The records received so far count as
     /// complete, even if they do not match the host's checksums.
-    pub fn accept(&mut self, name: &HostName) -> bool {
+    pub fn stop_waiting_for(&mut self, name: &HostName) -> bool {
         if let Some(host) = self.hosts.get_mut(name) {
             host.counts_as_complete = true;
             self.changed_hosts.insert(name.clone());
@@ -316,14 +316,14 @@ impl Roster {
 // The bodies of large exports.
 impl Roster {
     /// Sets the filter that decides for which exports this host fetches the bodies.
-    pub fn want(&mut self, filter: BodyFilter) -> bool {
+    pub fn set_body_filter(&mut self, filter: BodyFilter) -> bool {
         self.bodies.filter = Some(filter);
         self.refresh_large_exports(|_| true)
     }
 
     /// The bodies that must still be fetched, by digest. Each comes with a host that has
     /// published it.
-    pub fn missing(&self) -> BTreeMap<String, (HostName, Body)> {
+    pub fn missing_bodies(&self) -> BTreeMap<String, (HostName, Body)> {
         let mut missing = BTreeMap::new();
         for (address, record) in self.records_with_body() {
             if record.is_downloading
@@ -391,14 +391,14 @@ impl Roster {
     /// The hosts whose latest exports have not all arrived yet. Each host comes with a flag that
     /// says whether it is online. An online host will write the missing exports later, but an
     /// offline host cannot.
-    pub fn incomplete(&self) -> impl Iterator<Item = (&HostName, bool)> {
+    pub fn incomplete_hosts(&self) -> impl Iterator<Item = (&HostName, bool)> {
         self.overview.incomplete.iter().map(|name| (name, self.present(name).is_some()))
     }
 
     /// The exports that the host `name` has in the store, which that host needs to
     /// [plan](super::publish::plan) its writes. The roster knows neither the stored bodies nor the
     /// topics that are forbidden to the host, so it leaves both empty.
-    pub fn own(&self, name: &HostName) -> StoredExports {
+    pub fn stored_exports_of(&self, name: &HostName) -> StoredExports {
         let Some(host) = self.hosts.get(name) else { return StoredExports::default() };
         let records = host.records.iter();
         StoredExports {
@@ -414,7 +414,7 @@ impl Roster {
     }
 
     /// The topics in which `host` has exports, according to its publisher record.
-    pub fn slots(&self, host: &HostName) -> BTreeSet<ExportTopic> {
+    pub fn topics_of(&self, host: &HostName) -> BTreeSet<ExportTopic> {
         let Some(publisher) = self.hosts.get(host).and_then(Host::publisher) else {
             return BTreeSet::new();
         };

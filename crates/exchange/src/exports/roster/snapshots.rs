@@ -26,9 +26,10 @@ pub fn roster_of(snapshots: impl IntoIterator<Item = Snapshot>) -> Roster {
     }
 
     // Include the exports of hosts that have not finished publishing.
-    let incomplete: Vec<HostName> = roster.incomplete().map(|(host, _)| host.clone()).collect();
+    let incomplete: Vec<HostName> =
+        roster.incomplete_hosts().map(|(host, _)| host.clone()).collect();
     for host in incomplete {
-        roster.accept(&host);
+        roster.stop_waiting_for(&host);
     }
     roster
 }

@@ -250,7 +250,7 @@ proptest! {
         // a single snapshot. Both rosters must have the same digest and the same host lists.
         prop_assert_eq!(played.digest(), read.digest());
         prop_assert_eq!(played.present_hosts(), read.present_hosts());
-        prop_assert!(played.incomplete().eq(read.incomplete()));
+        prop_assert!(played.incomplete_hosts().eq(read.incomplete_hosts()));
     }
 
     #[test]
@@ -317,12 +317,12 @@ fn incomplete_set_of_absent_host_is_taken_only_on_request() {
     let forever = put(record("h1", "a", 1, Life::Permanent));
     roster.apply(vec![put(summed("h1", 1, &["a", "b"])), forever]);
     let open: Vec<(String, bool)> =
-        roster.incomplete().map(|(host, present)| (host.to_string(), present)).collect();
+        roster.incomplete_hosts().map(|(host, present)| (host.to_string(), present)).collect();
     assert_eq!(open, [("h1".to_owned(), false)]);
     assert_eq!(names(&roster), [""; 0]);
-    assert!(roster.accept(&host("h1")));
+    assert!(roster.stop_waiting_for(&host("h1")));
     assert_eq!(names(&roster), ["h1:a"]);
-    assert_eq!(roster.incomplete().count(), 0);
+    assert_eq!(roster.incomplete_hosts().count(), 0);
 }
 
 #[test]
@@ -330,9 +330,9 @@ fn only_followed_topics_are_listed() {
     let mut roster = Roster::default();
     roster.follow(BTreeSet::from([ExportTopic::new("default", "kv")]));
     assert!(!roster.apply(vec![put(presence("h1", "s")), put(summed("h1", 1, &["a"]))]));
-    assert_eq!(roster.incomplete().count(), 0, "files are not followed");
+    assert_eq!(roster.incomplete_hosts().count(), 0, "files are not followed");
     roster.follow(BTreeSet::from([ExportTopic::new("default", "file")]));
-    assert_eq!(roster.incomplete().count(), 1);
+    assert_eq!(roster.incomplete_hosts().count(), 1);
     assert!(roster.apply(vec![put(record("h1", "a", 1, Life::Session))]));
     assert_eq!(names(&roster), ["h1:a"]);
     assert!(roster.follow(BTreeSet::new()));

@@ -134,7 +134,7 @@ fn is_removed(then: &[WantedExport], key_then: u8, rest_of_rule: &str) -> bool {
     let step = |me: &ThisHost, wanted: &[WantedExport], applied| {
         let exports: Vec<_> = wanted.iter().map(|one| Arc::new(export(&sealed(one)))).collect();
         let input = Input { applied, ..Input::new(&program, me, &site, &exports) };
-        let known = KnownExports { now: true, once: true };
+        let known = KnownExports { is_complete: true, was_complete: true };
         Collector::default().step(Duration::ZERO, Input { known, ..input }).resources
     };
     let applied = step(&me("lb1", Some(1)), &[wanted(&["lb1"])], &[]);

@@ -34,7 +34,7 @@ use quorate_template::matching::{ThisHost, is_among};
 mod grace;
 pub mod saved;
 
-/// If more exports than this have changed, [`WorkingSet::catch_up`] rebuilds the whole list.
+/// If more exports than this have changed, `update_list` rebuilds the whole list.
 const LIST_EDITS_MAX: usize = 64;
 
 /// The exports that this host uses.
@@ -63,7 +63,7 @@ pub struct Reader<'a> {
     /// This host, with its labels and its key.
     pub me: &'a ThisHost,
     /// Tells whether any collect rule may select an export.
-    pub wanting: &'a BodyFilter,
+    pub body_filter: &'a BodyFilter,
     /// The topics that the rules need.
     pub followed: &'a BTreeSet<ExportTopic>,
     /// The followed topics whose records the roster has received.
@@ -179,7 +179,8 @@ impl WorkingSet {
     /// Whether no export is still on its way into this set, as a record, as a body, or from a host
     /// that may yet register again.
     fn has_all_exports(&self, roster: &Roster) -> bool {
-        let has_all_records = roster.incomplete().next().is_none() && !roster.is_downloading();
+        let has_all_records =
+            roster.incomplete_hosts().next().is_none() && !roster.is_downloading();
         has_all_records
             && self.grace_periods.addresses().all(|address| self.exports.contains_key(address))
     }
@@ -234,7 +235,7 @@ impl WorkingSet {
             (Some(Obstacle::NotForThisHost), _) => Usability::Unusable,
             // No rule selects the export now. But a rule that is added later may take over a file
             // that still contains an earlier version.
-            (Some(Obstacle::UnreadableFields), _) if !reader.wanting.wants(&export) => {
+            (Some(Obstacle::UnreadableFields), _) if !reader.body_filter.wants(&export) => {
                 Usability::Lost
             }
             // Keep the usable version, and await the new one.
@@ -285,7 +286,7 @@ impl WorkingSet {
 
     /// Counts down the grace periods, and removes the exports whose period is over. No host can
     /// register during an outage, so only the time in which the store was available counts.
-    pub fn count(&mut self, store_uptime: Duration) {
+    pub fn count_down_grace_periods(&mut self, store_uptime: Duration) {
         for address in self.grace_periods.count_down(store_uptime) {
             self.remove(&address);
         }
@@ -332,13 +333,13 @@ impl WorkingSet {
 
     /// Whether so many exports have changed that saving the whole set is better than saving the
     /// changes: more than half of them, and more than a few dozen.
-    pub fn are_most(&self, changed: &BTreeSet<Address>) -> bool {
+    pub fn have_most_changed(&self, changed: &BTreeSet<Address>) -> bool {
         changed.len() > LIST_EDITS_MAX.max(self.exports.len() / 2)
     }
 
     /// Updates the `changed` addresses in a list that [`WorkingSet::exports`] has returned earlier.
     /// Clones of the list are not affected.
-    pub fn catch_up(&self, list: &mut Exports, changed: &BTreeSet<Address>) {
+    pub fn update_list(&self, list: &mut Exports, changed: &BTreeSet<Address>) {
         if changed.len() > LIST_EDITS_MAX {
             *list = self.exports();
             return;

@@ -75,7 +75,7 @@ proptest! {
                 }
             }
             let changed = set.take_changes();
-            set.catch_up(&mut list, &changed);
+            set.update_list(&mut list, &changed);
             file.extend(set.line(&header(2), changed.iter()).to_bytes());
             prop_assert_eq!(&list, &set.exports());
         }

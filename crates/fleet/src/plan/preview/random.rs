@@ -181,7 +181,7 @@ impl SimulatedHost {
         let name = host.to_string();
         let session =
             Session { instance: name.clone(), run: name.clone(), session: name.clone(), at: None };
-        let plan = plan(host, &self.roster.own(host), &wanted, &session);
+        let plan = plan(host, &self.roster.stored_exports_of(host), &wanted, &session);
         let presence = Presence::new(&name, &name).encode();
         let here = Op::Put { key: keys::presence(host), value: presence, lease: None };
         let here = Txn { when: Vec::new(), then: vec![here] };
@@ -199,13 +199,13 @@ impl SimulatedHost {
         // after the `wait` of a collect rule has expired.
         for _ in 0..WAITS_MAX {
             self.now += Duration::from_millis(10);
-            let known = KnownExports { now: true, once: true };
+            let known = KnownExports { is_complete: true, was_complete: true };
             let (program, me) = (&self.program, &self.me);
             let input = Input {
                 program,
                 version: self.version,
                 me,
-                site,
+                operator_settings: site,
                 exports: &exports,
                 known,
                 overrides: &overrides,
@@ -213,7 +213,7 @@ impl SimulatedHost {
             self.graph = self.planner.step(self.now, input).map(|plan| plan.graph);
             let gone = self.planner.collected().iter().filter(|one| one.gone);
             let gone: Vec<ResourceId> = gone.map(|one| one.id.clone()).collect();
-            gone.iter().for_each(|id| self.planner.removed(id));
+            gone.iter().for_each(|id| self.planner.note_removal(id));
             if self.graph.is_err() || (gone.is_empty() && !self.planner.is_waiting()) {
                 return;
             }

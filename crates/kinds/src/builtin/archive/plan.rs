@@ -13,7 +13,9 @@ use crate::builtin::file::overrides::{Decided, Overrides};
 use crate::kind::UnpackedTree;
 use crate::shared::paths::entry::EntryKind;
 use quorate_base::ident::{ResourceId, counted};
-use quorate_machine::permissions::{Ids, SET_ID_BITS, WantedPermissions, differences, kept};
+use quorate_machine::permissions::{
+    Ids, SET_ID_BITS, WantedPermissions, differences, with_existing_defaults,
+};
 
 /// Two releases can differ in thousands of files, and a few of them show the problem.
 const CONFLICTS_NAMED: usize = 3;
@@ -242,7 +244,7 @@ impl Situation<'_> {
             let inherited = found.attributes.mode & SET_ID_BITS;
             step.rights.mode = rights.mode.map(|mode| mode | inherited);
         } else if found.sort == EntryKind::File && rights != own {
-            step.first_rights = kept(found.attributes, rights);
+            step.first_rights = with_existing_defaults(found.attributes, rights);
         }
 
         let is_same = found.token == Some(item.token());

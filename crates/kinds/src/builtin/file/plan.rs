@@ -13,7 +13,7 @@ use thiserror::Error;
 use super::observed::Observed;
 use super::wanted::{Form, State, Wanted};
 use quorate_machine::permissions::{
-    Attributes, Ids, MODE_MASK, WantedPermissions, differences, kept,
+    Attributes, Ids, MODE_MASK, WantedPermissions, differences, with_existing_defaults,
 };
 
 /// The permission to read, for the owner, the group and others.
@@ -72,7 +72,7 @@ impl Planner<'_> {
         match self.wanted.form() {
             Form::File if !has_wanted_content => {
                 // The new file keeps the owner, group and mode that the resource does not declare.
-                let permissions = kept(attributes, self.permissions);
+                let permissions = with_existing_defaults(attributes, self.permissions);
                 Ok(vec![Action::Write { permissions, new: false }])
             }
             Form::File | Form::AnyFile => Ok(correct_permissions(attributes, self.permissions)),

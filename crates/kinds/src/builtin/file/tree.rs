@@ -10,7 +10,9 @@ use std::path::{Path, PathBuf};
 use thiserror::Error;
 
 use crate::shared::paths::privacy::without_new_readers;
-use quorate_machine::permissions::{Attributes, Ids, WantedPermissions, differences, kept};
+use quorate_machine::permissions::{
+    Attributes, Ids, WantedPermissions, differences, with_existing_defaults,
+};
 
 /// The mode bits that a copy gets from its source. The set-user-id, set-group-id and sticky bits
 /// are never copied.
@@ -218,7 +220,7 @@ fn one(
             settle(path, found.attributes, WantedPermissions { mode: None, ..rights }, steps);
         }
         (Thing::File { same: false }, Form::File) => {
-            let rights = kept(found.attributes, rights);
+            let rights = with_existing_defaults(found.attributes, rights);
             steps.push(Step::Write { path: path.into(), rights, new: false });
         }
         // A link may replace a file or a link, and a file may replace a link. These changes do not

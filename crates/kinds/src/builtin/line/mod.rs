@@ -175,14 +175,16 @@ impl Resource for Line {
     }
 
     fn relations(&self) -> Option<crate::kind::Relations> {
-        super::pkg::keys::relations_of_edit(self.adds_to()?, || self.wanted.lines.join("\n"))
+        super::pkg::keys::relations_of_edit(self.partly_managed_file()?, || {
+            self.wanted.lines.join("\n")
+        })
     }
 
     fn edit_group(&self) -> Option<String> {
         Some(self.path.to_string_lossy().into_owned())
     }
 
-    fn adds_to(&self) -> Option<&Path> {
+    fn partly_managed_file(&self) -> Option<&Path> {
         self.wanted.present.then_some(&*self.path)
     }
 

@@ -20,7 +20,7 @@ pub struct AwaitedMounts {
 
 impl AwaitedMounts {
     /// Notes that the mounts or the file may have changed.
-    pub fn expire(&mut self) {
+    pub fn invalidate(&mut self) {
         self.is_fresh = false;
     }
 
@@ -32,7 +32,7 @@ impl AwaitedMounts {
         let path = path()?;
         self.find(&path)?;
         // A command may have mounted it since the last look.
-        self.expire();
+        self.invalidate();
         Some(format!(
             "{} is in /etc/fstab, but is not mounted; mount it, or give it the option `noauto`",
             self.find(&path)?.display()

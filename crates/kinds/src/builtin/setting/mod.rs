@@ -346,7 +346,7 @@ impl Resource for Setting {
         Some(self.path.to_string_lossy().into_owned())
     }
 
-    fn adds_to(&self) -> Option<&Path> {
+    fn partly_managed_file(&self) -> Option<&Path> {
         self.value.as_ref().map(|_| &*self.path)
     }
 

@@ -278,7 +278,7 @@ impl Resource for Sysctl {
         Some(self.late_file())
     }
 
-    fn adds_to(&self) -> Option<&Path> {
+    fn partly_managed_file(&self) -> Option<&Path> {
         self.file.as_deref().filter(|file| self.value.is_some() && *file == boot::CLASSIC)
     }
 

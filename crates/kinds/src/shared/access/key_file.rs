@@ -19,7 +19,7 @@ use crate::kind::file_edit::Location;
 use crate::shared::paths::entry::{DirEntry, EntryKind};
 use quorate_machine::atomic_write::NewFile;
 use quorate_machine::confine::ConfinedPath;
-use quorate_machine::directory::{OpenDirectory, reading};
+use quorate_machine::directory::{OpenDirectory, read_only_flags};
 use quorate_machine::selinux;
 
 /// The file with the keys of `user`.
@@ -38,7 +38,12 @@ impl KeyFile<'_> {
             made => made?,
         }
         // The user may have put something else in its place. Hand over only an empty directory.
-        let made = File::from(openat(parent, name, reading() | OFlag::O_DIRECTORY, Mode::empty())?);
+        let made = File::from(openat(
+            parent,
+            name,
+            read_only_flags() | OFlag::O_DIRECTORY,
+            Mode::empty(),
+        )?);
         if DirEntry::within(made.as_fd(), Path::new(".")).is_empty()? {
             selinux::label_file(parent.as_fd(), name, &made);
             fchown(&made, Some(self.user.uid.as_raw()), Some(self.user.gid.as_raw()))?;

@@ -26,10 +26,14 @@ use crate::shared::http::download::Download;
 use quorate_base::disk::{Survives, Temporary, unnamed};
 use quorate_machine::attributes::{Capabilities, ExtendedAttributes, carry_from};
 use quorate_machine::cancellation::fail_if_cancelled;
-use quorate_machine::directory::{self, OTHERS_WRITE, OpenDirectory, passage, reading, umask};
+use quorate_machine::directory::{
+    self, OTHERS_WRITE, OpenDirectory, passage, read_only_flags, umask,
+};
 use quorate_machine::free_space::DiskFull;
 use quorate_machine::own_moves::MoveAnnouncer;
-use quorate_machine::permissions::{Attributes, Ids, MODE_MASK, WantedPermissions, kept};
+use quorate_machine::permissions::{
+    Attributes, Ids, MODE_MASK, WantedPermissions, with_existing_defaults,
+};
 use quorate_machine::selinux;
 
 /// The number of bytes compared at a time.
@@ -181,7 +185,7 @@ impl<'a> DirEntry<'a> {
     /// Opens this entry for reading. Does not block even if another program has just replaced the
     /// file with a named pipe.
     pub(crate) fn open(&self) -> io::Result<File> {
-        Ok(File::from(openat(self.dir, self.name, reading(), Mode::empty())?))
+        Ok(File::from(openat(self.dir, self.name, read_only_flags(), Mode::empty())?))
     }
 
     /// Opens this entry as a directory, with `O_PATH`.
@@ -302,7 +306,8 @@ impl<'a> DirEntry<'a> {
         // Without its ACL, the mode would let the file's group in.
         let closed =
             WantedPermissions { mode: Some(privacy::OWNER_ONLY), ..WantedPermissions::default() };
-        let (mut temporary, file) = self.draft(filling, kept(attributes, closed), is_new)?;
+        let (mut temporary, file) =
+            self.draft(filling, with_existing_defaults(attributes, closed), is_new)?;
         // Version 0.10 has recorded none, so those of the present file are the best guess.
         if is_new || !extended.is_empty() {
             extended.put_on(&file)?;

@@ -70,7 +70,7 @@ fn private_mode(entry: &Entry) -> Option<u32> {
 }
 
 /// The same for the undo of an entry, as far as the ledger tells.
-pub fn undo_opens(entry: &Entry, is_private: impl Fn() -> bool) -> bool {
+pub fn undo_widens_access(entry: &Entry, is_private: impl Fn() -> bool) -> bool {
     // A created path has no old mode. Without its entry, it would be created again for all to read.
     if entry.before.is_null() {
         return private_mode(entry).is_some();
@@ -85,7 +85,7 @@ pub fn undo_opens(entry: &Entry, is_private: impl Fn() -> bool) -> bool {
 /// Whether an undo takes a private mode away, alone or with its path. A rollback may lead to a
 /// deploy that has kept the mode without declaring it, and then only this entry knows it.
 pub(crate) fn loses_private_mode(entry: &Entry) -> bool {
-    private_mode(entry).is_some() && undo_opens(entry, || true)
+    private_mode(entry).is_some() && undo_widens_access(entry, || true)
 }
 
 /// The private mode that the agent keeps for a path, even if no resource declares it any more.

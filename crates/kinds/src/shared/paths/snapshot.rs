@@ -17,7 +17,7 @@ use quorate_machine::attributes::ExtendedAttributes;
 use quorate_machine::bytes::Bytes;
 use quorate_machine::confine::ConfinedPath;
 use quorate_machine::directory::{OpenDirectory, missing};
-use quorate_machine::permissions::{Attributes, WantedPermissions, kept};
+use quorate_machine::permissions::{Attributes, WantedPermissions, with_existing_defaults};
 
 pub(crate) fn link_token(target: &OsStr) -> String {
     format!("{LINK}{}", digest(target.as_bytes()))
@@ -107,7 +107,9 @@ impl Snapshot {
         let is_directory = now == Some(EntryKind::Directory);
         let room = || if is_directory { place.remove_directory() } else { Ok(()) };
         let clear = || if now.is_none() || is_directory { room() } else { place.remove_file() };
-        let rights = |attributes: &Attributes| kept(*attributes, WantedPermissions::default());
+        let rights = |attributes: &Attributes| {
+            with_existing_defaults(*attributes, WantedPermissions::default())
+        };
         match self {
             Snapshot::Missing => clear(),
             Snapshot::Special => Err(io::ErrorKind::Unsupported.into()),

@@ -261,8 +261,8 @@ impl Resource for Validated {
         self.resource.further_paths()
     }
 
-    fn adds_to(&self) -> Option<&Path> {
-        self.resource.adds_to()
+    fn partly_managed_file(&self) -> Option<&Path> {
+        self.resource.partly_managed_file()
     }
 
     /// A rejected temporary file causes events in its directory.

@@ -102,7 +102,7 @@ impl Maker<'_, '_> {
         let kind = resource.end.kind;
         let mut all = Vec::with_capacity(resource.entries.len() + 1);
         for (name, Entry { value, span, .. }) in fields(resource) {
-            self.work.keep(value.as_whole().1);
+            self.work.charge_bytes(value.as_whole().1);
             let tree = match (name, &value.data) {
                 (_, Data::Unknown) => continue,
                 ("mode", Data::Str(mode)) if let Some(digits) = octal(mode) => {

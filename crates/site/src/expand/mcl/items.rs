@@ -198,7 +198,7 @@ impl Maker<'_, '_> {
     pub(super) fn has_room(&mut self, count: usize, what: &str, span: Span) -> bool {
         let fits = count <= RESOURCES_MAX && self.result.items.len() + count <= 2 * RESOURCES_MAX;
         if fits {
-            self.work.keep(count * ITEM_BYTES);
+            self.work.charge_bytes(count * ITEM_BYTES);
         } else {
             self.report(
                 too_many(span, RESOURCES_MAX, what).with_help("use shorter lists and loops"),

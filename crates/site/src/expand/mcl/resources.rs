@@ -143,7 +143,7 @@ impl Maker<'_, '_> {
         (self.accepts_name(resource, name) && !self.work.is_spent()).then_some(())?;
         let kind = resource.end.kind;
         let span = resource.end.span;
-        self.work.keep(name.len());
+        self.work.charge_bytes(name.len());
         let mut keys = self.known_fields(resource);
         keys.push(("name", scalar(span, name, false)));
         keys.extend(self.known_meta(resource));

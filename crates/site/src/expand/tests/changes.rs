@@ -123,13 +123,21 @@ fn failed_declaration_keeps_its_last_result() {
     let (source, memo, private) = (site(TEXT), &mut Memo::default(), private(Some("ssh A")));
     let good = source.for_host(Machine::new("h1 env=a list=a").with(&private), memo);
     let kept = source.for_host(Machine::new("h1").with(&private), memo);
-    assert_eq!((kept.program, kept.is_whole, kept.kept.len()), (good.program, true, 2));
-    assert!(
-        kept.kept[0].starts_with("site.yaml:9: this host has no label `env`"),
-        "{:?}",
-        kept.kept
+    assert_eq!(
+        (kept.program, kept.knows_all_resources, kept.fallback_errors.len()),
+        (good.program, true, 2)
     );
-    assert!(source.for_host(Machine::new("h1 env=b list=a").with(&private), memo).kept.is_empty());
+    assert!(
+        kept.fallback_errors[0].starts_with("site.yaml:9: this host has no label `env`"),
+        "{:?}",
+        kept.fallback_errors
+    );
+    assert!(
+        source
+            .for_host(Machine::new("h1 env=b list=a").with(&private), memo)
+            .fallback_errors
+            .is_empty()
+    );
 }
 
 #[test]
@@ -138,7 +146,7 @@ fn failure_without_a_last_result_blocks_its_successors() {
     let host = Machine::new("h1");
     let expansion = site(TEXT).for_host(host.with(&private), &mut Memo::default());
     let program = expansion.program.unwrap();
-    assert!(!expansion.is_whole);
+    assert!(!expansion.knows_all_resources);
     let wanted = ["file[/env]", "file[/key.pub]", "file[/pw]", "noop[site.yaml:12]"];
     assert_eq!(stand_ins(&program), wanted);
     assert_eq!(edges(&program), ["site.yaml:12 -> last", "key -> /key.pub"]);

@@ -275,7 +275,7 @@ fn host_asks_only_what_its_branches_need() {
         noop (if os.readfile("/a") == "on" { os.system("x") } else { "off" }) {}
         noop os.readfile("/b") <|> os.system("y") {}"#,
     );
-    assert!(!host.with([]).is_whole);
+    assert!(!host.with([]).knows_all_resources);
     assert_eq!(
         host.memo.mcl.awaited(),
         [r#"os.readfile("/a") at main.mcl:2"#, r#"os.readfile("/b") at main.mcl:3"#]
@@ -295,10 +295,10 @@ fn conflict_from_a_live_value_fails_only_its_use() {
     );
     let good = host.with_file("/a", "free");
     let kept = host.with_file("/a", "taken");
-    assert_eq!((kept.program, kept.kept.len()), (good.program, 1));
+    assert_eq!((kept.program, kept.fallback_errors.len()), (good.program, 1));
     let mended = host.with_file("/a", "other");
     assert_eq!(ids(&mended.program.unwrap()), ["noop[taken]", "noop[other]"]);
-    assert_eq!(mended.kept, [""; 0]);
+    assert_eq!(mended.fallback_errors, [""; 0]);
 }
 
 #[test]
@@ -319,7 +319,10 @@ fn commands_go_on_while_their_result_is_kept() {
     let command = Query::Command("c".to_owned());
     host.with([(command.clone(), Answer::Value("1".into()))]);
     host.with_file("/a", "a");
-    assert_eq!(host.with([(Query::File("/a".to_owned()), Answer::Missing)]).kept.len(), 1);
+    assert_eq!(
+        host.with([(Query::File("/a".to_owned()), Answer::Missing)]).fallback_errors.len(),
+        1
+    );
     assert!(host.memo.mcl.queries.contains_key(&command));
 }
 

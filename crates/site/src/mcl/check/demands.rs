@@ -119,7 +119,7 @@ impl<'a> Checker<'a> {
                     self.fit(at, &"the item", parts[parts.len() - 1], result);
                 }
                 (Demand::Field { name, is_optional, result }, Shape::Struct(names)) => {
-                    self.types.work.keep(names.len());
+                    self.types.work.charge_bytes(names.len());
                     let found = match names.iter().position(|known| **known == *name) {
                         Some(index) => parts[index],
                         None if is_optional => continue,

@@ -247,7 +247,7 @@ impl<'a> Checker<'a> {
     fn verbs(&mut self, frame: FrameId, arguments: &'a [Expr]) -> Option<Vec<TypeId>> {
         let (format, values) = arguments.split_first()?;
         let at = (frame, format.span);
-        self.types.work.keep(format.literal_text()?.len());
+        self.types.work.charge_bytes(format.literal_text()?.len());
         let fault = match printf::types(format.literal_text()?) {
             Ok(types) if types.len() == values.len() => {
                 return Some(types.iter().map(|ty| self.declared(at, ty.as_ref())).collect());
@@ -266,7 +266,7 @@ impl<'a> Checker<'a> {
         let Some((text, span)) = written.and_then(|it| Some((it.literal_text()?, it.span))) else {
             return;
         };
-        self.types.work.keep(text.len() * 16);
+        self.types.work.charge_bytes(text.len() * 16);
         let wanted = match written_type(text) {
             Some(ty) => self.declared(at, Some(&ty)),
             None => self.error(

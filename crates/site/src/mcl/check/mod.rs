@@ -98,7 +98,7 @@ pub(super) fn program(
 
 impl<'a> Checker<'a> {
     fn report(&mut self, frame: FrameId, found: Diagnostic) -> TypeId {
-        self.types.work.keep(16 * STEP);
+        self.types.work.charge_bytes(16 * STEP);
         if !self.has_stopped && self.reported.insert(found.span) {
             self.sink.add(self.frames.with_uses(frame, found));
             self.has_stopped = self.sink.errors >= FOUND_MAX;
@@ -112,7 +112,7 @@ impl<'a> Checker<'a> {
 
     /// Pays for one step. The first step beyond a limit ends the check.
     fn goes_on(&mut self, at: At) -> bool {
-        self.types.work.keep(STEP);
+        self.types.work.charge_bytes(STEP);
         if let Some(message) = self.depth.excess() {
             self.error(at, message, "make the chain shorter");
             self.has_stopped = true;
@@ -181,7 +181,7 @@ impl<'a> Checker<'a> {
     /// Opens a frame, and returns it with the types of its parameters.
     fn open(&mut self, block: BlockId, outer: FrameId, user: Option<At>) -> (FrameId, Vec<TypeId>) {
         let tree = self.tree;
-        self.types.work.keep(self.frames.bytes(block));
+        self.types.work.charge_bytes(self.frames.bytes(block));
         let frame = self.frames.open(block, Some(outer), user);
         let parameters = &tree.blocks[block].definitions[..tree.blocks[block].parameters];
         (frame, parameters.iter().map(|id| self.variable(frame, *id)).collect())

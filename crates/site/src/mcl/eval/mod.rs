@@ -174,7 +174,7 @@ fn unchecked() -> Fault {
 impl<'a> Evaluator<'a> {
     /// Pays for one value of this size, or for as much work.
     pub(super) fn pay(&mut self, bytes: usize) -> Outcome<()> {
-        self.work.keep(bytes.min(BYTES_MAX));
+        self.work.charge_bytes(bytes.min(BYTES_MAX));
         if bytes > BYTES_MAX || self.work.is_spent() { Err(Fault::too_much()) } else { Ok(()) }
     }
 
@@ -231,7 +231,7 @@ impl<'a> Evaluator<'a> {
         if fault.found.span.line > 0 {
             return fault;
         }
-        self.work.keep(8 * STEP);
+        self.work.charge_bytes(8 * STEP);
         let found = self.frames.with_uses(frame, fault.diagnostic(span));
         fault.saying(found)
     }
@@ -249,7 +249,7 @@ impl<'a> Evaluator<'a> {
         user: Option<(FrameId, Span)>,
         parameters: impl IntoIterator<Item = Slot<'a>>,
     ) -> FrameId {
-        self.work.keep(self.frames.bytes(block));
+        self.work.charge_bytes(self.frames.bytes(block));
         let frame = self.frames.open(block, Some(outer), user);
         for (index, parameter) in parameters.into_iter().enumerate() {
             *self.frames.slot(frame, index) = Some(parameter);

@@ -131,7 +131,7 @@ impl<'a> Evaluator<'a> {
     }
 
     fn declare(&mut self, declared: Declared) {
-        self.work.keep(4 * STEP);
+        self.work.charge_bytes(4 * STEP);
         match declared {
             Declared::Resource(it) if self.is_trial || it.end.names.is_unknown() => {
                 self.result.left_out.push(it)

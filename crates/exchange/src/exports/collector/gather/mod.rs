@@ -74,7 +74,7 @@ pub(super) fn gather_resources(
         let lists = lists_of_rule(context, &rule.declared, selected);
         let lacks_export = incomplete.contains(&rule.declared.id)
             || lists.iter().any(|list| incomplete.contains(&list.rule.id));
-        if !context.known.once || lacks_export {
+        if !context.known.was_complete || lacks_export {
             outcome.candidates.extend(running_resources(context, rule));
             continue;
         }

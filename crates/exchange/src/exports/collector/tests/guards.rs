@@ -51,7 +51,7 @@ impl Host {
         let site = self.site.site();
         let accepted = std::mem::take(&mut self.accepted);
         let input = Input {
-            known: KnownExports { now: self.has_read, once: self.has_read },
+            known: KnownExports { is_complete: self.has_read, was_complete: self.has_read },
             applied: &self.last.resources,
             awaited: &self.awaited,
             accepted: &accepted,

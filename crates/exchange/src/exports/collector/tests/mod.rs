@@ -165,7 +165,7 @@ impl Try {
     /// assumes that `exports` lists all existing exports.
     fn step(&self, collector: &mut Collector, millis: u64, exports: &[Arc<Export>]) -> Collection {
         let site = self.site();
-        let known = KnownExports { now: true, once: true };
+        let known = KnownExports { is_complete: true, was_complete: true };
         let input = self.input(&site, exports);
         let input = Input { known, applied: &self.previous, ..input };
         collector.step(Duration::from_millis(millis), input)

@@ -51,7 +51,7 @@ impl Agent {
     fn at(&mut self, millis: u64) -> Collection {
         let place = self.site.site();
         let input = self.site.input(&place, &self.exports);
-        let known = KnownExports { now: self.complete, once: true };
+        let known = KnownExports { is_complete: self.complete, was_complete: true };
         let (applied, removed) = (&self.site.previous, &self.removed);
         let input = Input { known, applied, removed, ..input };
         self.last = self.collector.step(Duration::from_millis(millis), input);

@@ -98,7 +98,7 @@ impl Model {
     }
 
     fn own(&self) -> StoredExports {
-        self.roster.own(&me())
+        self.roster.stored_exports_of(&me())
     }
 
     /// Plans the changes, commits at most `stop` transactions, and returns the plan.

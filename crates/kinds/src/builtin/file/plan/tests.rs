@@ -7,7 +7,7 @@ use super::*;
 use crate::builtin::file::describe::describe;
 use crate::builtin::file::wanted::{Body, DeclaredContent};
 use quorate_base::spec::Value;
-use quorate_machine::permissions::{Attributes, Ids, WantedPermissions, kept};
+use quorate_machine::permissions::{Attributes, Ids, WantedPermissions, with_existing_defaults};
 
 const THERE: Attributes = Attributes { uid: 1, gid: 2, mode: 0o100_644 };
 const FILE: Observed = File { attributes: THERE, same: true };
@@ -251,8 +251,9 @@ fn old_entry_is_removed_only_when_its_replacement_is_ready() {
 #[test]
 fn new_owner_gets_no_setuid_bit_with_the_new_content() {
     let there = Attributes { uid: 1, gid: 1, mode: 0o4755 };
-    let mode =
-        |uid, mode| kept(there, WantedPermissions { ids: Ids { uid, gid: None }, mode }).mode;
+    let mode = |uid, mode| {
+        with_existing_defaults(there, WantedPermissions { ids: Ids { uid, gid: None }, mode }).mode
+    };
     assert_eq!(mode(Some(2), None), Some(0o755));
     assert_eq!([mode(Some(1), None), mode(Some(2), Some(0o4755))], [Some(0o4755); 2]);
 }
