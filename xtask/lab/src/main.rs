@@ -1,5 +1,6 @@
 //! `cargo xtask cluster` in a new clone. This program lets the first cluster start before the rest
-//! of the toolkit is compiled. `xtask/launcher/` runs it only as long as the whole toolkit is missing.
+//! of the toolkit is compiled. `xtask/launcher/` runs it only as long as the whole toolkit is
+//! missing.
 
 use std::path::PathBuf;
 use std::process::ExitCode;

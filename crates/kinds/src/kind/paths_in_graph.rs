@@ -58,8 +58,9 @@ impl PathsInGraph {
 
     /// Whether `purge` may treat every file that is not in the graph as unmanaged. The result is
     /// false if the graph might lack files that this host collected earlier, for example because
-    /// the state directory was lost (see [`PathsInGraph::with_purge_of_old_files`]). In that case, `purge` spares
-    /// the files that it found on its first run, and removes only files that appear later.
+    /// the state directory was lost (see [`PathsInGraph::with_purge_of_old_files`]). In that case,
+    /// `purge` spares the files that it found on its first run, and removes only files that appear
+    /// later.
     pub fn is_sure(&self) -> bool {
         self.sure
     }

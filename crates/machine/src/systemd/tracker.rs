@@ -45,7 +45,7 @@ impl Tracker {
         loaded
     }
 
-    /// A digest for [`quorate_kinds::kind::Resource::observe`]. A failed job does not change it, and
+    /// A digest of the state of the unit. A failed job does not change it, and
     /// neither does a crash loop that systemd keeps going.
     pub fn digest(&self) -> Option<u64> {
         let latest = self.latest();

@@ -233,7 +233,7 @@ async fn claim_name_early(context: &Arc<Context>) -> Result<(), StartError> {
 
 /// Writes the identity and the certificates to the state directory.
 fn save_state(context: &Context) -> Result<(), StartError> {
-    // `keep` writes `identity.json`. Until then, changes to the identity exist only in memory.
+    // `persist` writes `identity.json`. Until then, changes to the identity exist only in memory.
     context.folder.persist()?;
     let path = context.folder.path().to_owned();
     context.tls.save().map_err(|source| StartError::Io { what: "cannot write to", path, source })

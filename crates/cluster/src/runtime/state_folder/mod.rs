@@ -175,8 +175,8 @@ impl StateFolder {
         }
     }
 
-    /// Like [`StateFolder::persist`], but for a standalone agent. It skips the write and the fsync if
-    /// `identity.json` is unchanged. That is safe because no other host relies on the file.
+    /// Like [`StateFolder::persist`], but for a standalone agent. It skips the write and the fsync
+    /// if `identity.json` is unchanged. That is safe because no other host relies on the file.
     ///
     /// # Errors
     /// The directory or the identity cannot be written.
@@ -254,8 +254,9 @@ impl StateFolder {
         self.guard().clone()
     }
 
-    /// Changes the content of `identity.json`. Until [`StateFolder::persist`] has been called, changes
-    /// are made only in memory. Afterwards, each change is on disk when this function returns.
+    /// Changes the content of `identity.json`. Until [`StateFolder::persist`] has been called,
+    /// changes are made only in memory. Afterwards, each change is on disk when this function
+    /// returns.
     ///
     /// # Errors
     /// The identity cannot be written. In that case, the copy in memory is not changed either.

@@ -109,9 +109,9 @@ pub struct StoredSettings {
     pub proved: Option<i64>,
 }
 
-/// The key prefixes to read for a [`StoredSite`], in the order of that struct's fields. The first
-/// prefix selects the export records. `channel` limits these records to one channel. `kind` limits
-/// them further to one kind, but only if `channel` is set.
+/// The key prefixes to read for a [`StoredSettings`], in the order of that struct's fields. The
+/// first prefix selects the export records. `channel` limits these records to one channel. `kind`
+/// limits them further to one kind, but only if `channel` is set.
 pub fn prefixes(channel: Option<&str>, kind: Option<&str>) -> [String; 6] {
     [
         records_prefix(channel, kind),
