@@ -13,8 +13,7 @@ use serde_json::Value;
 
 use super::{ask, need_engine};
 
-/// A chapter with three blocks. The first block fails if it runs twice. The test edits the second
-/// block. The third block removes the directory that the other two use.
+/// A chapter whose first block fails if it runs twice. The test edits the second block.
 const CHAPTER: &str = r#"<!-- quorate: nodes = 1, agent = "manual" -->
 # Served
 
@@ -27,11 +26,6 @@ $ mkdir once
 ```console
 $ ls -d once
 once
-```
-
-<!-- quorate: run id=served-gone -->
-```console
-$ rmdir once
 ```
 "#;
 
@@ -104,7 +98,7 @@ mod timing {
 
     #[test]
     #[ignore = "needs a container engine"]
-    fn engine_edit_runs_after_the_blocks_before_it() {
+    fn engine_edit_is_served_without_repeating_earlier_blocks() {
         need_engine();
         let folder = tempfile::tempdir().unwrap();
         let book = folder.path().join("book");
@@ -122,11 +116,11 @@ mod timing {
             let text = CHAPTER.replace("ls -d once\nonce", &format!("{edit}\n{shown}"));
             let edited = Instant::now();
             std::fs::write(&chapter, text).unwrap();
-            server.until("shown after");
+            server.until("passes after");
+            server.until("preview built after");
             crate::engine_cluster::assert_within(edit, most.into(), edited.elapsed());
             let page = server.page("served.html");
             assert!(page.contains(&shown), "{edit} is not in\n{page}");
-            server.until("ready for the next edit");
         }
         server.end();
         let (_, containers) = ask("GET", "/containers/json?all=1", &Value::Null).unwrap();
