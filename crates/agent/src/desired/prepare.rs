@@ -282,7 +282,7 @@ impl Version {
     }
 
     /// Whether this host has read all exports that the program could collect. During an outage of
-    /// the store, for example, it has read them `once`, but does not know them `now`.
+    /// the store, for example, its list `was_complete`, but may be out of date.
     fn known_exports(&self, inputs: &Inputs) -> KnownExports {
         let view = inputs.usable_exports();
         let is_covered = view.covers(&inputs.interest(self.source.program.collect.clone()));

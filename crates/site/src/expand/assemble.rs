@@ -44,7 +44,7 @@ use quorate_template::FullRule;
 
 /// Builds and checks the program of a host.
 ///
-/// `passed` remembers the last program that had no findings, so that its checks need not be
+/// `last_checked` remembers the last program that had no findings, so that its checks need not be
 /// repeated. It is updated for the new program.
 pub(super) fn assemble_program(
     walk: &Walk<'_>,
@@ -55,7 +55,7 @@ pub(super) fn assemble_program(
         for finding in &placed.expanded.findings {
             expansion.findings.push(with_role_backtrace(walk, placed.frame, finding.clone()));
         }
-        // `kept` lists the errors of the declarations that keep their last good result.
+        // A declaration that keeps its last good result still reports its error.
         if let Some(error) = &placed.expanded.fallback_error {
             expansion.fallback_errors.push(error.clone());
         }

@@ -80,7 +80,7 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
     refusal::check_first_step(first_step, &host, data_owner, &first_contact.replies)?;
 
     // So far, only the network can be a blocker. The host then does not know the addresses for its
-    // certificate yet, so it skips this step. The agent restarts once the network is ready.
+    // certificate yet, so it skips this check. The agent restarts once the network is ready.
     let mut blocker = host.blocker.take();
     if blocker.is_none() {
         ensure_certificate_source(first_step, &identity, &first_contact.credentials)?;
