@@ -132,7 +132,7 @@ fn no_example_or_recipe_has_a_rule_without_exports() {
         }
 
         // The same check finds a typo in one of these sites.
-        let text = fs::read_to_string(root.join("book/src/edits/first-rule/site.yaml")).unwrap();
+        let text = fs::read_to_string(root.join("examples/first-rule/site/site.yaml")).unwrap();
         // A machine without a network has no address, and its export would then be in doubt.
         let text = text.replace("{{ me.facts.ip }}", "192.0.2.1");
         copy.write("site.yaml", &text.replace("{name: address}", "{name: adress}"));

@@ -111,7 +111,9 @@ mod tests {
             let example = described(&name).unwrap();
             // Nodes that wait for a deploy can get it from this machine, as those of `hello` do.
             let is_deployed = example.agent == Agent::Empty || name == "hello";
-            assert!(!example.files.is_empty() || is_deployed, "{name}");
+            // In this lesson, the reader starts agents that have no configuration.
+            let needs_no_file = is_deployed || name == "three-machines";
+            assert!(!example.files.is_empty() || needs_no_file, "{name}");
             for file in &example.files {
                 assert!(paths::root().join(&file.path).is_file(), "{file:?}");
                 assert!(file.to.starts_with('/'), "{file:?}");
