@@ -17,6 +17,8 @@ use viewer::{dev, tour, view};
 mod book;
 mod examples;
 mod package;
+#[cfg(test)]
+mod reference;
 mod stress;
 mod test;
 mod tidy;
