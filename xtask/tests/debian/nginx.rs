@@ -1,5 +1,5 @@
-//! Checks the book's page "Health checks and safe restarts" with nginx backends: each row of its
-//! table, and bad releases under load. Their balancer, haproxy, has no checks and no retries.
+//! Checks the book's page "Rolling restarts" with nginx backends: each row of its table, and bad
+//! releases under load. Their balancer, haproxy, has no checks and no retries.
 
 use std::collections::BTreeMap;
 
@@ -304,7 +304,8 @@ fn engine_replacing_a_server_in_steps_loses_no_request() {
 
 /// The first word of each cell in the book's table, by the row's first cell.
 fn table_of_the_book() -> BTreeMap<String, [bool; 3]> {
-    let page = std::fs::read_to_string(lab::paths::root().join("book/src/kinds.md")).unwrap();
+    let path = lab::paths::root().join("book/src/rolling-restarts.md");
+    let page = std::fs::read_to_string(path).unwrap();
     let lines = page.lines().skip_while(|line| !line.starts_with("| You "));
     let mut table = BTreeMap::new();
     for line in lines.skip(2).take_while(|line| line.starts_with('|')) {

@@ -11,7 +11,7 @@ use super::{DESK, Page};
 use crate::engine_cluster::{eventually, need_engine};
 
 /// The pages of quorate's book that have a recording, each with some of its sentences in order.
-const CLIPS: [(&str, &[&str]); 7] = [
+const CLIPS: [(&str, &[&str]); 6] = [
     (
         "index",
         &[
@@ -38,14 +38,6 @@ const CLIPS: [(&str, &[&str]); 7] = [
             "h1 is cut off",
             "file[page] has drifted, so h1 restores it",
             "h1 can reach h2 and h3",
-        ],
-    ),
-    (
-        "web-farm",
-        &[
-            "svc[nginx] has drifted, so h2 restores it",
-            "validate[nginx -t] fails on h2",
-            "never ran deploy 3",
         ],
     ),
 ];
