@@ -116,9 +116,15 @@ pub(crate) fn probe(
         ProbeTiming::Waiting => LEARNER_POLL,
         ProbeTiming::Voting => VOTER_POLL,
     });
+    let mut status = agent.status.subscribe();
     Box::pin(async move {
-        if let Some(pause) = pause {
-            tokio::time::sleep(pause).await;
+        match pause {
+            // The view of the cluster changes with the promotion that a learner waits for.
+            Some(pause) if after == Some(ProbeTiming::Waiting) => {
+                drop(tokio::time::timeout(pause, status.changed()).await);
+            }
+            Some(pause) => tokio::time::sleep(pause).await,
+            None => {}
         }
         agent.rpc.probe(&agent.own_url).await
     })

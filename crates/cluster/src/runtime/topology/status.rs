@@ -1,10 +1,10 @@
 //! Keeps this host's view of the cluster up to date.
 //!
 //! If this host is a member, it probes the cluster once a second. A non-member probes a healthy
-//! cluster only once a minute, and a sick one with growing pauses. It probes sooner if the cluster
-//! changes or a client requests the status. A new host waits a few seconds before its first probe.
-//! A status request ends that wait. The wait reduces the load on a new cluster: many hosts may
-//! start together, and each probe needs a handshake with every member.
+//! cluster only once a minute, a sick one with growing pauses, and either if a client requests the
+//! status. Every host also probes when the cluster changes. A new host waits a few seconds before
+//! its first probe. A status request ends that wait. The wait reduces the load on a new cluster:
+//! many hosts may start together, and each probe needs a handshake with every member.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -142,7 +142,10 @@ pub(in crate::runtime) async fn run(agent: Arc<Context>) {
                 () = agent.signals.status_requested.notified() => {}
             }
         } else {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(MOMENT).await;
+            // A new decision of the controller ends the pause, because the members have changed.
+            let changed = agent.signals.cluster_changed.notified();
+            drop(timeout(LOOK.saturating_sub(MOMENT), changed).await);
         }
     }
 }
