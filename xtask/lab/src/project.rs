@@ -31,6 +31,8 @@ pub const FIRST_SITE: &str = "examples/hello/site";
 pub(crate) const FIRST_GRAPH: &str = "hello";
 /// Where a joining node finds its token.
 pub const TOKEN: &str = "/etc/quorate/token";
+/// The script that keeps the agent of a new node from starting until the node has that token.
+pub(crate) const AWAIT_TOKEN: &str = "/etc/quorate/await-token";
 /// The agent's state directory in a node.
 pub const STATE: &str = "/var/lib/quorate";
 /// The first process of a Debian node. Its arguments are the command of the agent's service.

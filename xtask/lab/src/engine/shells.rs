@@ -93,12 +93,14 @@ async fn ask(shell: &mut Terminal, request: &ExecRequest) -> Reply {
 /// `sed` closes the command's pipe at that mark. So a process that stays in the background cannot
 /// write into the output of a later command. Without `sed`, the shell ends.
 fn script(request: &ExecRequest, mark: &str) -> String {
-    let words: Vec<String> = request.env.iter().chain(&request.argv).map(|it| quoted(it)).collect();
-    let command = words.join(" ");
+    // `export` is part of the shell, so the values appear in the arguments of no process.
+    let exports = request.env.iter().map(|variable| format!("export {}; ", quoted(variable)));
+    let exports = String::from_iter(exports);
+    let command = Vec::from_iter(request.argv.iter().map(|word| quoted(word))).join(" ");
     // The shell's own standard error would report a killed command.
     format!(
         "command -v sed >/dev/null || exit; exec 2>/dev/null; echo {mark}; \
-         {{ (exec env {command} 2>&1 </dev/null); printf '\\n{mark} %s\\n' $?; }} | \
+         {{ ({exports}exec {command} 2>&1 </dev/null); printf '\\n{mark} %s\\n' $?; }} | \
          sed '/^{mark} /q'\n"
     )
 }

@@ -48,6 +48,17 @@ pub(crate) async fn in_open_shell(
     run(engine, id, shell_words(command), timeout, Start::InOpenShell).await
 }
 
+/// Like [`in_open_shell`], with a further `NAME=VALUE` in the environment of the command.
+pub(crate) async fn with_variable(
+    engine: &Engine,
+    id: &str,
+    command: &str,
+    variable: &str,
+    timeout: Duration,
+) -> Answer<Output> {
+    run(engine, id, shell_words(command), timeout, Start::InOpenShellWith(variable)).await
+}
+
 fn shell_words(command: &str) -> Vec<String> {
     vec!["sh".to_owned(), "-c".to_owned(), format!("exec 2>&1; {command}")]
 }
@@ -57,6 +68,7 @@ enum Start<'a> {
     Alone,
     WithInput(&'a [u8]),
     InOpenShell,
+    InOpenShellWith(&'a str),
 }
 
 /// Runs a program with these arguments, without a shell.
@@ -100,15 +112,18 @@ async fn run(
 ) -> Answer<Output> {
     let start = Instant::now();
     let mark = mark();
-    let request = ExecRequest {
-        argv: envelope(command, timeout),
-        env: vec!["COLUMNS=80".to_owned(), mark.clone()],
-    };
+    let mut env = vec!["COLUMNS=80".to_owned(), mark.clone()];
+    if let Start::InOpenShellWith(variable) = how {
+        env.push(variable.to_owned());
+    }
+    let request = ExecRequest { argv: envelope(command, timeout), env };
     let running = async {
         match how {
             Start::Alone => engine.exec(id, request).await,
             Start::WithInput(input) => engine.exec_with_input(id, request, input).await,
-            Start::InOpenShell => engine.exec_in_open_shell(id, request).await,
+            Start::InOpenShell | Start::InOpenShellWith(_) => {
+                engine.exec_in_open_shell(id, request).await
+            }
         }
     };
     let (exit, bytes, late) = match tokio::time::timeout(timeout + GRACE, running).await {

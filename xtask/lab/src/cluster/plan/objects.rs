@@ -9,7 +9,7 @@ use super::labels::{Lease, Owner};
 use super::{labels, names};
 use crate::cluster::web_page::WEB_PORT;
 use crate::engine::{ContainerSpec, Labels, MachineSpec, NetworkSpec};
-use crate::project::{AGENT_PATH, GRAPH, NODE_INIT, START_SCRIPT, STATE, TOKEN};
+use crate::project::{AGENT_PATH, AWAIT_TOKEN, GRAPH, NODE_INIT, START_SCRIPT, STATE, TOKEN};
 
 /// Port on which each node's etcd serves clients.
 pub(crate) const CLIENT_PORT: u16 = 2379;
@@ -319,6 +319,9 @@ impl Wanted {
                 command.splice(..0, ["/bin/sh", START_SCRIPT].map(str::to_owned));
             }
             _ => command.extend(["yaml".to_owned(), GRAPH.to_owned()]),
+        }
+        if tls && !seeds.is_empty() {
+            command.splice(..0, ["/bin/sh", AWAIT_TOKEN].map(str::to_owned));
         }
         command
     }

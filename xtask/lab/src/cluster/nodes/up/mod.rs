@@ -2,8 +2,8 @@
 //! or is interrupted, the command removes the parts that it created.
 //!
 //! The command line and the temporary clusters of tests both call [`up`]. It asks `plan` for the
-//! missing steps, and carries them out with `network`, `node` and `ready`, in that order. `created`
-//! remembers what to remove after a failure.
+//! missing steps, and carries them out with `network`, `order` and `ready`, in that order. `node`
+//! runs the step of one node, and `created` remembers what to remove after a failure.
 //!
 //! A *node* is a container that acts as a host. A [`Place`] is the subnet and the published ports
 //! of a cluster. The *marker* is a volume that is created last, and so shows that a cluster is
@@ -12,21 +12,18 @@
 mod created;
 mod network;
 mod node;
+mod order;
 mod ready;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Once;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
-
-use futures_util::{FutureExt, StreamExt};
-use tokio::sync::OnceCell;
+use std::time::Instant;
 
 use self::created::{Created, Object};
 use self::ready::Readiness;
 use super::wait::Wait;
-use super::{down, marker, token};
+use super::{down, marker};
 use crate::cluster::inside::logs;
 use crate::cluster::plan::addresses::Place;
 use crate::cluster::plan::labels::{Lease, Owner};
@@ -37,13 +34,7 @@ use crate::cluster::{find, lock, plan};
 use crate::engine::{Engine, FileEntry};
 use crate::interrupt::Stop;
 use crate::surroundings::{Hint, RECORDED};
-use crate::ui::{Phase, Ui};
-
-/// How many spares join at once. With more, their requests time out, and the retries keep the
-/// machine too busy for any of them.
-const JOINS_PER_PROCESSOR: usize = 2;
-/// The next wave of spares starts after this time, even if the previous one has not joined.
-const WAVE_WAIT_MAX: Duration = Duration::from_secs(20);
+use crate::ui::Ui;
 
 /// The options of [`up`].
 #[derive(Debug, Clone)]
@@ -123,7 +114,7 @@ pub(crate) async fn wait_for_goal(
 ) -> anyhow::Result<()> {
     if let Some(wait) = options.wait {
         let readiness = Readiness::new(engine, &wanted.cluster, stop, options.keep_on_failure);
-        readiness.wait_for(&options.goal, wait, ui).await?;
+        readiness.wait_for(&options.goal, &[], wait, ui).await?;
     }
     Ok(())
 }
@@ -154,10 +145,6 @@ struct Startup<'a> {
     owner: Owner,
     created: Created,
     readiness: Readiness<'a>,
-    /// The join token that all new nodes share. The first node that needs it requests it.
-    join_token: OnceCell<String>,
-    /// Whether a node has failed to start. The others then stop waiting for the join token.
-    has_failed: AtomicBool,
 }
 
 impl<'a> Startup<'a> {
@@ -179,8 +166,6 @@ impl<'a> Startup<'a> {
             owner: lock::me(),
             created: Created::default(),
             readiness: Readiness::new(engine, &wanted.cluster, stop, options.keep_on_failure),
-            join_token: OnceCell::new(),
-            has_failed: AtomicBool::new(false),
         }
     }
 
@@ -222,7 +207,7 @@ impl<'a> Startup<'a> {
         ui.line("nodes", &format!("{count} of {count} started  {seconds:.1} s"));
 
         let view = match self.options.wait {
-            Some(wait) => Some(self.readiness.wait_for(&self.options.goal, wait, ui).await?),
+            Some(wait) => Some(self.readiness.wait_for(&self.options.goal, &[], wait, ui).await?),
             None => None,
         };
 
@@ -232,86 +217,6 @@ impl<'a> Startup<'a> {
         self.fail_if_interrupted()?;
 
         Ok(UpOutcome { nodes: count, view })
-    }
-
-    /// Starts the intended voters, and then the intended spares.
-    async fn start_nodes(&self, place: &Place, progress: Phase) -> anyhow::Result<()> {
-        let is_spare = |step: &&Step| step.number().is_some_and(|node| node > self.wanted.voters);
-        let (spares, voters): (Vec<&Step>, Vec<&Step>) = self.steps.iter().partition(is_spare);
-
-        self.start_wave(&voters, place, &progress).await?;
-        self.decline_authentication_if_new().await?;
-        if spares.is_empty() {
-            return Ok(());
-        }
-
-        let creates_voters = voters.iter().any(|step| matches!(step, Step::Make(_)));
-        let is_forming = creates_voters && self.options.goal == Goal::All;
-        match self.options.wait {
-            Some(wait) if is_forming => self.pace_spares(&spares, wait, place, &progress).await,
-            _ => self.start_wave(&spares, place, &progress).await,
-        }
-    }
-
-    /// Starts the spares of a cluster that is still forming, a few at a time.
-    async fn pace_spares(
-        &self,
-        spares: &[&Step],
-        wait: Wait,
-        place: &Place,
-        progress: &Phase,
-    ) -> anyhow::Result<()> {
-        // The nodes that join first become voters. Waiting for the intended voters ensures that
-        // the same nodes become voters in each run.
-        let silent = Ui::new(true, true);
-        self.readiness.wait_for(&Goal::All, wait, &silent).await?;
-
-        let processors = std::thread::available_parallelism().map_or(1, usize::from);
-        for (index, wave) in spares.chunks(JOINS_PER_PROCESSOR * processors).enumerate() {
-            if index > 0 {
-                self.readiness.wait_for_newest_node(wait.limit().min(WAVE_WAIT_MAX)).await?;
-            }
-            self.start_wave(wave, place, progress).await?;
-        }
-        Ok(())
-    }
-
-    /// Runs these steps in parallel, and returns the first error. It waits for the other steps even
-    /// after an error, so that the rollback knows every object that was created.
-    async fn start_wave(
-        &self,
-        wave: &[&Step],
-        place: &Place,
-        progress: &Phase,
-    ) -> anyhow::Result<()> {
-        let mut running = futures_util::stream::iter(wave)
-            .map(|step| self.run_step(step, place).map(|result| (step.number(), result)))
-            .buffer_unordered(self.options.parallel);
-
-        let mut wave_result = Ok(());
-        while let Some((node_number, step_result)) = running.next().await {
-            // The bar counts nodes, and some steps are about the whole cluster.
-            if node_number.is_some() {
-                progress.step();
-            }
-            if wave_result.is_ok() {
-                wave_result = step_result;
-            }
-            self.has_failed.store(wave_result.is_err(), Ordering::Relaxed);
-        }
-        wave_result
-    }
-
-    /// Turns authentication off in a new cluster with TLS, whose status would report a problem.
-    async fn decline_authentication_if_new(&self) -> anyhow::Result<()> {
-        let (nodes_with_data, _) = self.existing.stored();
-        let is_new = self.existing.nodes().is_empty() && nodes_with_data.is_empty();
-        if is_new && self.wanted.agent.has_tls() {
-            let first_node = names::container(&self.wanted.cluster, &names::node(1));
-            let decline = token::decline_authentication(self.engine, &first_node);
-            self.stop.race(decline.map(anyhow::Ok)).await?;
-        }
-        Ok(())
     }
 
     /// Creates the marker, or updates its list of the nodes that the cluster should have.

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use super::Startup;
 use super::created::Object;
-use crate::cluster::inside::{command, copy, logs};
+use crate::cluster::inside::{command, logs};
 use crate::cluster::lock;
 use crate::cluster::network::{exchange, partition, unplug};
 use crate::cluster::nodes::{graph_source, hosts, token};
@@ -17,7 +17,6 @@ use crate::cluster::plan::{Listed, Step, names};
 use crate::cluster::status::look;
 use crate::engine::{ContainerSpec, Power, State, Trouble};
 use crate::paths::Exit;
-use crate::project::TOKEN;
 use crate::surroundings::Hint;
 
 /// How often a node is asked whether the name of a lost node is free again.
@@ -55,17 +54,30 @@ impl Startup<'_> {
         found.map(|(_, container)| container.id.clone()).unwrap_or_default()
     }
 
+    fn has_old_data(&self, number: u8) -> bool {
+        let (nodes_with_data, _) = self.existing.stored();
+        self.wanted.persist && nodes_with_data.contains(&names::node(number))
+    }
+
+    fn seeds(&self, number: u8, place: &Place) -> Vec<String> {
+        // A node that is recreated with its old data is still a member, so it needs no seeds.
+        if self.has_old_data(number) {
+            return Vec::new();
+        }
+        choose_seeds(number, place, &self.steps, &self.existing)
+    }
+
+    /// Whether this step creates a node whose agent starts only when it gets a join token.
+    pub(super) fn needs_token(&self, step: &Step, place: &Place) -> bool {
+        let Step::Make(number) = *step else { return false };
+        self.wanted.agent.has_tls() && !self.seeds(number, place).is_empty()
+    }
+
     async fn create_node(&self, number: u8, place: &Place) -> anyhow::Result<()> {
         let host = names::node(number);
 
-        // A node that is recreated with its old data is still a member, so it needs no seeds.
-        let (nodes_with_data, _) = self.existing.stored();
-        let has_old_data = self.wanted.persist && nodes_with_data.contains(&host);
-        let seeds = if has_old_data {
-            Vec::new()
-        } else {
-            choose_seeds(number, place, &self.steps, &self.existing)
-        };
+        let has_old_data = self.has_old_data(number);
+        let seeds = self.seeds(number, place);
 
         // A node is lost if another program has removed it. The cluster may not have noticed yet.
         let is_lost = !has_old_data && self.existing.intended_nodes().contains(&number);
@@ -78,7 +90,7 @@ impl Startup<'_> {
             self.create_state_volume(number, place).await?;
         }
         let id = self.create_container(&spec).await?;
-        self.upload_files(&id, &spec, place, &seeds).await?;
+        self.upload_files(&id, &spec, number, place).await?;
         self.start_new_container(&id, &spec, number, place).await?;
 
         // Recorded network faults also apply to the new node.
@@ -136,26 +148,24 @@ impl Startup<'_> {
         &self,
         id: &str,
         spec: &ContainerSpec,
+        number: u8,
         place: &Place,
-        seeds: &[String],
     ) -> anyhow::Result<()> {
         if let Some(machines) = &self.wanted.machines {
             hosts::create(self.engine, id, spec, &machines.hosts_file(place)).await?;
         }
-        if self.wanted.agent == Agent::Switchable {
-            let files = graph_source::first_files(self.engine, &self.existing).await?;
-            self.engine.upload(id, "/", &files).await?;
-        }
-        if let Some(files) = self.options.files.get(&spec.host) {
-            self.engine.upload(id, "/", files).await?;
-        }
 
-        // With TLS, a node can join only with a token from one of its seeds.
-        if self.wanted.agent.has_tls() && !seeds.is_empty() {
-            let request = || token::from(self.engine, self.wanted, place, seeds, &self.has_failed);
-            let token = self.stop.race(self.join_token.get_or_try_init(request)).await?;
-            let token_file = copy::entries(TOKEN, token.as_bytes(), 0o600);
-            self.engine.upload(id, "/", &token_file).await?;
+        // The engine starts a process for each upload, so the other files share one.
+        let mut files = Vec::new();
+        if self.wanted.agent == Agent::Switchable {
+            files.extend(graph_source::first_files(self.engine, &self.existing).await?);
+        }
+        files.extend(self.options.files.get(&spec.host).into_iter().flatten().cloned());
+        if self.needs_token(&Step::Make(number), place) {
+            files.extend(token::files_to_await());
+        }
+        if !files.is_empty() {
+            self.engine.upload(id, "/", &files).await?;
         }
         Ok(())
     }

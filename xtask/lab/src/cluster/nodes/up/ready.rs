@@ -12,7 +12,7 @@ use futures_util::FutureExt;
 use crate::cluster::find;
 use crate::cluster::inside::logs;
 use crate::cluster::nodes::wait::{Deadline, Wait};
-use crate::cluster::plan::names;
+use crate::cluster::plan::{Listed, labels, names};
 use crate::cluster::status::{Goal, View, look};
 use crate::engine::Engine;
 use crate::interrupt::Stop;
@@ -45,8 +45,15 @@ impl<'a> Readiness<'a> {
         Readiness { engine, cluster, stop, keeps_nodes }
     }
 
-    /// Waits until the cluster reaches `goal`, and returns its status at that moment.
-    pub(super) async fn wait_for(&self, goal: &Goal, wait: Wait, ui: &Ui) -> anyhow::Result<View> {
+    /// Waits until the cluster reaches `goal`, and returns its status at that moment. The hosts in
+    /// `ignored` do not count, because their agents have not been started yet.
+    pub(super) async fn wait_for(
+        &self,
+        goal: &Goal,
+        ignored: &[String],
+        wait: Wait,
+        ui: &Ui,
+    ) -> anyhow::Result<View> {
         let start = Instant::now();
         let spinner = ui.phase("quorum", 0);
         let mut deadline = Deadline::new(wait);
@@ -55,11 +62,11 @@ impl<'a> Readiness<'a> {
         loop {
             // Querying a single node takes less processor time from a cluster that is forming.
             if *goal == Goal::All {
-                self.wait_for_newest_node(time_left.min(FULL_POLL_INTERVAL)).await?;
+                self.wait_for_newest_node(ignored, time_left.min(FULL_POLL_INTERVAL)).await?;
             }
 
             let round_start = Instant::now();
-            let view = self.stop.race(self.query_all_nodes()).await?;
+            let view = self.stop.race(self.query_all_nodes(ignored)).await?;
             let Some(missing) = view.lacks(goal) else {
                 drop(spinner);
                 if let Some(leader) = view.leader() {
@@ -86,12 +93,16 @@ impl<'a> Readiness<'a> {
     }
 
     /// Queries only the newest node, until it reports a complete cluster or `limit` has passed.
-    pub(super) async fn wait_for_newest_node(&self, limit: Duration) -> anyhow::Result<()> {
+    pub(super) async fn wait_for_newest_node(
+        &self,
+        ignored: &[String],
+        limit: Duration,
+    ) -> anyhow::Result<()> {
         let poll = async {
             let start = Instant::now();
             while start.elapsed() < limit {
                 let round_start = Instant::now();
-                let ours = find::cluster(self.engine, self.cluster).await?;
+                let ours = self.list(ignored).await?;
                 if !look::is_forming(self.engine, self.cluster, &ours).await {
                     break;
                 }
@@ -102,9 +113,19 @@ impl<'a> Readiness<'a> {
         self.stop.race(poll).await
     }
 
-    async fn query_all_nodes(&self) -> anyhow::Result<View> {
-        let ours = find::cluster(self.engine, self.cluster).await?;
+    async fn query_all_nodes(&self, ignored: &[String]) -> anyhow::Result<View> {
+        let ours = self.list(ignored).await?;
         Ok(look::view(self.engine, self.cluster, &ours).await)
+    }
+
+    /// Lists the objects of the cluster, without the nodes of the `ignored` hosts.
+    async fn list(&self, ignored: &[String]) -> anyhow::Result<Listed> {
+        let mut ours = find::cluster(self.engine, self.cluster).await?;
+        ours.containers.retain(|container| {
+            let host = labels::get(&container.labels, labels::NODE);
+            !ignored.iter().any(|name| name == host)
+        });
+        Ok(ours)
     }
 
     /// Says what is `missing` and what happens to the nodes, followed by the ends of their logs.
