@@ -89,8 +89,13 @@ impl Desired {
         for message in messages.iter().filter(|new| !self.report.messages.contains(new)) {
             self.effects.push_back(Effect::Log(Message::Collecting(message.clone())));
         }
-        self.report =
-            Report { store_state: view.state, digest: view.digest.clone(), messages, problems };
+        self.report = Report {
+            store_state: view.state,
+            digest: view.digest.clone(),
+            coverage: view.coverage,
+            messages,
+            problems,
+        };
 
         // The host may collect the exports that it has just published.
         if !self.completeness.is_store_live || !self.collects() {

@@ -46,6 +46,7 @@ use quorate_exchange::desired::Planner;
 use quorate_exchange::desired::own_exports::OwnExport;
 use quorate_exchange::exports::OperatorSettings;
 use quorate_exchange::exports::collector::{KeptTemplates, Problems};
+use quorate_exchange::exports::convergence::DigestCoverage;
 use quorate_exchange::exports::roster::interest::Interest;
 use quorate_protocol::status::{State, StoreState};
 use quorate_site::expand::mcl::Answers;
@@ -111,6 +112,7 @@ pub struct Report {
     pub store_state: StoreState,
     /// Hosts compare this digest to check that they have seen the same exports.
     pub digest: String,
+    pub coverage: DigestCoverage,
     /// Why certain exports are not applied.
     pub messages: Vec<String>,
     pub problems: Problems,

@@ -100,6 +100,7 @@ impl Agent {
         } else {
             ConvergenceRecord::new(graph_number, digest, self.has_settled())
         };
+        record.coverage = self.desired.report().coverage;
         let answers = if self.settings.answers() { Willingness::Yes } else { Willingness::No };
         record.answers = answers.into();
         self.acknowledge(&mut record);

@@ -24,7 +24,7 @@ use quorate_base::task;
 use quorate_cluster::leader::writes::NameClaim;
 use quorate_exchange::exports::acks::Request;
 use quorate_exchange::exports::collector::AwaitedExport;
-use quorate_exchange::exports::convergence::ConvergenceRecord;
+use quorate_exchange::exports::convergence::{ConvergenceRecord, DigestCoverage};
 use quorate_exchange::exports::publish::presence::AgentInstance;
 use quorate_exchange::exports::publish::wanted::WantedExport;
 use quorate_exchange::exports::roster::interest::Interest;
@@ -77,6 +77,7 @@ pub struct ExportsView {
     /// two hosts can compare digests even if they read different channels or kinds. It is empty if
     /// this host does not follow other hosts.
     pub digest: String,
+    pub coverage: DigestCoverage,
     /// The time when the view became stale, in seconds since 1970.
     pub since: Option<u64>,
     /// A message for the user, set if the store seems to have been replaced or restored. This view

@@ -655,6 +655,87 @@ async fn changing_convergence_is_written_at_most_twice_a_second() {
     assert!((2..=12).contains(&writes), "{writes} in five seconds");
 }
 
+/// The record of a host that has applied deploy 1 and the exports in `view`.
+fn deployed(view: &ExportsView) -> ConvergenceRecord {
+    let status = DeployStatus { follows: true, id: Some(1), ..DeployStatus::default() };
+    let mut record = ConvergenceRecord::new(1, &view.digest, true).with_deploy(status);
+    record.coverage = view.coverage;
+    record
+}
+
+impl Site {
+    /// Starts a host that follows deploys, and has reported that it has none.
+    async fn start_without_deploy(&self, name: &str) -> ExchangeTasks {
+        let exchange = self.start(name, &[]);
+        let status = DeployStatus { follows: true, ..DeployStatus::default() };
+        let record = ConvergenceRecord::new(0, "", true).with_deploy(status);
+        exchange.convergence.send_replace(Some(record));
+        self.wait_for_records(|records| records.contains_key(&host(name))).await;
+        exchange
+    }
+
+    /// How long h1 holds back its report on `view`, on the virtual clock.
+    async fn delay_of_report(&self, h1: &ExchangeTasks, view: &ExportsView) -> Duration {
+        let start = Instant::now();
+        h1.convergence.send_replace(Some(deployed(view)));
+        self.wait_for_records(|records| {
+            let record = &records[&host("h1")];
+            record.deploy_id() == Some(1) && record.exports == view.digest
+        })
+        .await;
+        start.elapsed()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn report_of_a_deploy_waits_only_if_it_lacks_own_exports() {
+    for has_own_export in [true, false] {
+        let site = Site::new();
+        let one = site.start_without_deploy("h1").await;
+        let mut view = one.exports.borrow().clone();
+        one.publish.send_replace(Some(vec![published("a", "1")]));
+        shows(&one, &["h1 a 1"]).await;
+        if has_own_export {
+            view = one.exports.borrow().clone();
+        }
+        let delay = site.delay_of_report(&one, &view).await;
+        assert_eq!(delay < Duration::from_millis(100), has_own_export, "{delay:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn export_right_after_a_deploy_is_reported_soon() {
+    let site = Site::new();
+    let one = site.start_without_deploy("h1").await;
+    let view = one.exports.borrow().clone();
+    site.delay_of_report(&one, &view).await;
+
+    let _two = site.start("h2", &[published("b", "2")]);
+    shows(&one, &["h2 b 2"]).await;
+    let view = one.exports.borrow().clone();
+    let delay = site.delay_of_report(&one, &view).await;
+    assert!(delay < Duration::from_millis(100), "{delay:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn report_of_a_deploy_waits_for_the_lease_of_an_export() {
+    let site = Site::new();
+    let one = site.start_without_deploy("h1").await;
+    let two = site.start("h2", &[]);
+    site.wait_for_records(|_| one.exports.borrow().hosts.len() == 2).await;
+    *site.store.refused.lock().unwrap() = Some(keys::lifetime(&host("h2"), 10));
+    let export = WantedExport { life: Life::For(10), ..published("b", "2") };
+    two.publish.send_replace(Some(vec![export]));
+    site.wait_for_records(|_| one.exports.borrow().coverage.awaits_lease).await;
+
+    let view = one.exports.borrow().clone();
+    assert!(site.delay_of_report(&one, &view).await >= Duration::from_secs(1));
+
+    *site.store.refused.lock().unwrap() = None;
+    shows(&one, &["h2 b 2"]).await;
+    assert!(!one.exports.borrow().coverage.awaits_lease);
+}
+
 #[tokio::test(start_paused = true)]
 async fn unchanged_exports_cause_no_store_calls() {
     let site = Site::new();

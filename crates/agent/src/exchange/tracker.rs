@@ -603,6 +603,8 @@ impl Tracker {
         if self.knows_hosts() {
             new.hosts = self.roster.present_hosts();
             new.digest = self.roster.digest();
+            new.coverage.own_revision = self.roster.publisher_revision(&self.host);
+            new.coverage.awaits_lease = self.used.awaits_lease(&self.roster);
             if self.collects() {
                 new.requests = self.requests.up_to(self.parts[&Followed::Publishers].revision);
             }

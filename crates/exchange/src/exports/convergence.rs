@@ -101,6 +101,19 @@ pub struct ConvergenceRecord {
     /// Whether it withholds an export with `while`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub drained: bool,
+    /// Not stored. It tells the publisher whether the record can be written at once.
+    #[serde(skip)]
+    pub coverage: DigestCoverage,
+}
+
+/// What a host knows about its digest. Equal digests prove that a deploy has ended only if each
+/// covers the last write of its own host, and no export still waits for its lease.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DigestCoverage {
+    /// The revision of the host's own publisher record in the digest.
+    pub own_revision: Option<i64>,
+    /// Whether the lease of an export has yet to arrive. The digest does not cover leases.
+    pub awaits_lease: bool,
 }
 
 fn is_zero(count: &usize) -> bool {
@@ -149,6 +162,7 @@ impl ConvergenceRecord {
             files: Vec::new(),
             is_installing: false,
             drained: false,
+            coverage: DigestCoverage::default(),
         }
     }
 

@@ -20,6 +20,10 @@ const CONVERGENCE_INTERVAL: Duration = Duration::from_secs(1);
 /// before it writes a "busy" record. If the host converges again within this time, the store never
 /// shows the host as busy.
 const CONVERGENCE_DELAY: Duration = Duration::from_millis(200);
+/// Right after a deploy, the exports of other hosts arrive one by one, and `quorate deploy` waits
+/// for the record that has them all. So the time between two writes starts at this value, and
+/// doubles until it reaches [`CONVERGENCE_INTERVAL`].
+const FIRST_INTERVAL_AFTER_DEPLOY: Duration = Duration::from_millis(40);
 
 /// The last record that this host wrote, and the change that waits to be written.
 #[derive(Default)]
@@ -27,6 +31,8 @@ pub(super) struct ConvergenceState {
     pub(super) written: Option<WrittenRecord>,
     /// The deploy that this host was running when it last reported convergence.
     converged_deploy: Option<u64>,
+    /// When it first reported convergence on that deploy.
+    deploy_reported_at: Option<Instant>,
     /// The number of store outages after which the record has been verified.
     verified_outages: u64,
     /// The time when this host's convergence status changed. `None` once the change has been
@@ -34,6 +40,8 @@ pub(super) struct ConvergenceState {
     pending_since: Option<Instant>,
     /// The time when the host became busy.
     busy_since: Option<Instant>,
+    /// The time when it began to wait for the lease of an export.
+    awaits_lease_since: Option<Instant>,
 }
 
 pub(super) struct WrittenRecord {
@@ -53,13 +61,18 @@ pub(super) enum WriteTime {
 }
 
 impl ConvergenceState {
-    /// Decides when to write `record`. `exported_at` is the time of the last write of exports.
+    /// Decides when to write `record`. `exported_at` is the time of the last write of exports,
+    /// unless `record` already accounts for that write.
     pub(super) fn schedule_write(
         &mut self,
         record: &ConvergenceRecord,
         lease: LeaseId,
         exported_at: Option<Instant>,
     ) -> WriteTime {
+        let now = Instant::now();
+        let awaits_lease = record.coverage.awaits_lease;
+        self.awaits_lease_since = awaits_lease.then(|| self.awaits_lease_since.unwrap_or(now));
+
         // A record that was written under another lease may have expired with that lease.
         let Some(written) = self.written.as_ref().filter(|written| written.lease == lease) else {
             return WriteTime::Now;
@@ -74,7 +87,6 @@ impl ConvergenceState {
             return WriteTime::Now;
         }
 
-        let now = Instant::now();
         let pending_since = *self.pending_since.get_or_insert(now);
         self.busy_since = if record.converged { None } else { self.busy_since.or(Some(now)) };
         let has_new_deploy = self.converged_deploy != record.deploy_id();
@@ -87,10 +99,22 @@ impl ConvergenceState {
             // other cause is probably on this host, and is reported immediately.
             let has_shared_cause = has_new_deploy || previous.exports != record.exports;
             if has_shared_cause { busy_since + CONVERGENCE_DELAY } else { now }
+        } else if let Some(since) = self.awaits_lease_since
+            && now < since + CONVERGENCE_INTERVAL
+            && record.converged
+        {
+            // The digest would claim an export that the host has not applied yet.
+            since + CONVERGENCE_INTERVAL
         } else if has_new_deploy && record.converged {
-            // `quorate deploy` is waiting for this record. But if the host has just changed its
-            // exports, wait so that other hosts can receive the exports first.
+            // `quorate deploy` is waiting for this record. But a digest that lacks the host's own
+            // exports would match those of the hosts that lack them too.
             exported_at.map_or(now, |exported_at| exported_at + CONVERGENCE_INTERVAL)
+        } else if let Some(reported_at) = self.deploy_reported_at
+            && pending_since < reported_at + CONVERGENCE_INTERVAL
+            && record.converged
+            && exported_at.is_none()
+        {
+            written.time + (written.time - reported_at).max(FIRST_INTERVAL_AFTER_DEPLOY)
         } else {
             (pending_since + CONVERGENCE_DELAY).max(written.time + CONVERGENCE_INTERVAL)
         };
@@ -104,10 +128,12 @@ impl ConvergenceState {
         lease: LeaseId,
         revision: i64,
     ) {
-        if record.converged {
+        let time = Instant::now();
+        if record.converged && self.converged_deploy != record.deploy_id() {
             self.converged_deploy = record.deploy_id();
+            self.deploy_reported_at = Some(time);
         }
-        self.written = Some(WrittenRecord { record, lease, revision, time: Instant::now() });
+        self.written = Some(WrittenRecord { record, lease, revision, time });
         self.pending_since = None;
     }
 
@@ -139,5 +165,8 @@ fn is_urgent(previous: &ConvergenceRecord, record: &ConvergenceRecord) -> bool {
     // Somebody waits for each new acknowledgement.
     let has_new_ack = record.acks.iter().any(|ack| !previous.acks.contains(ack));
     // The operator's next command may be a rollout, which does not judge paused hosts.
-    has_new_ack || previous.is_paused() != record.is_paused()
+    let has_other_pause = previous.is_paused() != record.is_paused();
+    // A deploy leaves out the hosts that report a graph file of their own.
+    let has_other_source = previous.deploy.follows != record.deploy.follows;
+    has_new_ack || has_other_pause || has_other_source
 }

@@ -142,6 +142,9 @@ impl Publisher {
         sealer: &mut Sealer,
     ) -> Result<NextStep, StoreError> {
         self.me.named_at = self.name_claim.borrow_and_update().map(|claim| claim.revision);
+        // The agent sends its exports before the record that reports on them. So read the record
+        // first, or it could be written ahead of them.
+        let convergence = self.own_convergence.borrow_and_update().clone();
         let mut stored = read_latest(&mut self.own_records, &mut state.is_in_sync);
         let settings = read_latest(&mut self.operator_settings, &mut state.is_in_sync);
         // Before etcd authentication was enabled, any client could have forged this host's records.
@@ -150,7 +153,6 @@ impl Publisher {
         }
         let exports = self.seal_wanted_exports(state, sealer, &stored, &settings);
         let exports = exports.as_deref();
-        let convergence = self.own_convergence.borrow_and_update().clone();
 
         self.recheck_forbidden_topics(state, &stored, exports).await;
 
@@ -301,7 +303,11 @@ impl Publisher {
 
         state.convergence.verify_after_outage(&*self.store, &self.host, stored.losses).await?;
         let convergence_due = match wanted.convergence {
-            Some(record) => self.write_convergence(state, record, presence).await?,
+            Some(record) => {
+                let is_final = wanted.exports.is_some() && state.is_covered_by(&record, stored);
+                let exported_at = state.exported_at.filter(|_| !is_final);
+                self.write_convergence(state, record, presence, exported_at).await?
+            }
             None => None,
         };
 
@@ -354,11 +360,12 @@ impl Publisher {
         state: &mut PublisherState,
         record: ConvergenceRecord,
         presence: &OwnedPresence,
+        exported_at: Option<Instant>,
     ) -> Result<NextStep, StoreError> {
         if self.noop {
             return Ok(None);
         }
-        match state.convergence.schedule_write(&record, presence.lease, state.exported_at) {
+        match state.convergence.schedule_write(&record, presence.lease, exported_at) {
             WriteTime::Never => return Ok(None),
             WriteTime::Later(due) => return Ok(Some(due)),
             WriteTime::Now => {}

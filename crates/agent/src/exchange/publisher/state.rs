@@ -13,6 +13,7 @@ use crate::exchange::tracker::OwnRecords;
 use quorate_base::ident::HostName;
 use quorate_base::store::retry::Backoff;
 use quorate_base::store::{LeaseId, Op, Rejection, StoreError};
+use quorate_exchange::exports::convergence::ConvergenceRecord;
 use quorate_exchange::exports::records::keys;
 use quorate_exchange::exports::{Address, ExportTopic};
 
@@ -130,6 +131,17 @@ impl PublisherState {
         // Matching checksums prove that no event is missing, unless a record is damaged.
         let is_proven = || stored.whole && records.values().all(|record| record.digest.is_some());
         has_lagging_topic && !is_proven()
+    }
+
+    /// Whether `record` accounts for all exports that this host is going to write. A host that
+    /// lacks one of them then shows that by another digest.
+    pub(super) fn is_covered_by(&self, record: &ConvergenceRecord, stored: &OwnRecords) -> bool {
+        // A withheld export may be about to return.
+        let has_written_all = self.is_in_sync && !self.is_ahead_of(stored) && !record.drained;
+        // For a host without a digest, readers take that of the store.
+        let is_in_digest =
+            record.digest().is_none() || record.coverage.own_revision == stored.exports.revision;
+        has_written_all && is_in_digest
     }
 
     /// Remembers that the transaction with the operations `ops` was committed at `revision`.

@@ -422,6 +422,11 @@ impl Roster {
         topic_names.iter().filter_map(|name| ExportTopic::parse(name)).collect()
     }
 
+    /// The revision of the publisher record of `host`, if there is one.
+    pub fn publisher_revision(&self, host: &HostName) -> Option<i64> {
+        Some(self.hosts.get(host)?.publisher.as_ref()?.revision)
+    }
+
     /// The presence record of `host`, if there is one.
     pub fn present(&self, host: &HostName) -> Option<&Present> {
         self.hosts.get(host)?.present.as_ref()

@@ -51,6 +51,8 @@ pub struct WorkingSet {
     grace_periods: GracePeriods,
     /// The exports whose lease would expire if the store stalled for a few seconds.
     short_lived: BTreeSet<Address>,
+    /// The exports that have stayed outside this set only because they have no lease.
+    unleased: BTreeSet<Address>,
     /// The exports that may or may not still exist, because records have yet to arrive.
     undecided: BTreeSet<Address>,
     /// The addresses that have changed since [`WorkingSet::take_changes`].
@@ -169,6 +171,7 @@ impl WorkingSet {
         self.complete_topics.retain(|topic| followed.contains(topic));
 
         let known = self.exports.keys().chain(self.grace_periods.addresses());
+        let known = known.chain(&self.unleased);
         let dropped: Vec<Address> =
             known.filter(|address| !followed.contains(&address.topic())).cloned().collect();
         for address in dropped {
@@ -192,6 +195,7 @@ impl WorkingSet {
 
         if published.is_live {
             self.grace_periods.cancel(address);
+            self.unleased.remove(address);
         } else if self.exports.contains_key(address) {
             self.grace_periods.start(address, published.life, reader.now);
         } else {
@@ -200,6 +204,9 @@ impl WorkingSet {
             // first time cannot know, so the grace period delays the end of that read.
             if is_first_read && self.grace_periods.is_outage_recent(published.life, reader.now) {
                 self.grace_periods.start(address, published.life, reader.now);
+            }
+            if published.life.is_short() {
+                self.unleased.insert(address.clone());
             }
             return;
         }
@@ -273,6 +280,7 @@ impl WorkingSet {
     fn remove(&mut self, address: &Address) {
         self.grace_periods.cancel(address);
         self.short_lived.remove(address);
+        self.unleased.remove(address);
         self.awaited.remove(address);
         if self.exports.remove(address).is_some() {
             self.changed.insert(address.clone());
@@ -295,6 +303,12 @@ impl WorkingSet {
     /// Whether the lease of any export would expire if the store stalled for a few seconds.
     pub fn has_short_lifetimes(&self) -> bool {
         !self.short_lived.is_empty()
+    }
+
+    /// Whether an online host has published an export without a lease. It writes the lease next,
+    /// unless it has just died.
+    pub fn awaits_lease(&self, roster: &Roster) -> bool {
+        self.unleased.iter().any(|address| roster.present(&address.from).is_some())
     }
 
     /// A host that has lost its lease, and still has time to register again.
