@@ -70,8 +70,8 @@ impl Secrets {
             accepted.accept(sealed(Some(id)).await?.keys());
             accepted.taken_over = id;
         }
-        let sites = source.sites();
-        if sites.values().all(|site| site.secrets().next().is_none()) {
+        let sites = sites_with_secrets(&source.directory);
+        if sites.is_empty() {
             return Ok(Secrets { accepted, ..Secrets::default() });
         }
         let newest = known.deploys.newest().map(|(id, _)| id);
@@ -225,7 +225,7 @@ impl Secrets {
                 sealed.set_outline(secret, outline);
             }
         }
-        for site in crate::select::sites(directory).values() {
+        for site in sites_with_secrets(directory).values() {
             refuse_flawed(site, &|secret| sealed.flaw_of(secret))?;
         }
         match self.wanted.is_empty() {
@@ -233,6 +233,18 @@ impl Secrets {
             false => sealed.add_to(directory).map_err(failed),
         }
     }
+}
+
+/// The sites of a directory that have secrets, by name.
+fn sites_with_secrets(directory: &Directory) -> BTreeMap<&str, expand::Source> {
+    // Compiling a large site takes long, and most directories have no age file.
+    let mut contents = directory.paths().filter_map(|path| directory.read(path));
+    if !contents.any(Secret::is_age_file) {
+        return BTreeMap::new();
+    }
+    let mut sites = crate::select::sites(directory);
+    sites.retain(|_, site| site.secrets().next().is_some());
+    sites
 }
 
 /// Fails if a secret is empty or would cut a line, and prints where.
@@ -286,7 +298,7 @@ pub(crate) async fn warn_about_lacking_secrets(
 
     for (id, hosts) in returning {
         let Ok(directory) = read_directory(store, &known.deploys, id).await? else { continue };
-        let sites = crate::select::sites(&directory);
+        let sites = sites_with_secrets(&directory);
         let mut running: BTreeMap<Option<u64>, Sealed> = BTreeMap::new();
         let mut lacking = Vec::new();
         for host in hosts {

@@ -282,6 +282,14 @@ pub struct Secret {
     pub span: Span,
 }
 
+impl Secret {
+    /// Whether a file with this content can be a secret. Any other is an error of the site.
+    pub fn is_age_file(content: &[u8]) -> bool {
+        let starts = [&b"age-encryption.org/"[..], b"-----BEGIN AGE ENCRYPTED FILE-----"];
+        starts.iter().any(|start| content.trim_ascii_start().starts_with(start))
+    }
+}
+
 /// A site, expanded for one host.
 #[derive(Clone, Debug, Default)]
 pub struct Expansion {

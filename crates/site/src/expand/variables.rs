@@ -282,8 +282,7 @@ impl Reader<'_> {
     fn secret(&mut self, key: &Key, value: &Node) -> Option<Secret> {
         let path = self.read_path("secrets", value)?;
         let encrypted = self.read_bytes(&path, value.span)?;
-        let starts = [&b"age-encryption.org/"[..], b"-----BEGIN AGE ENCRYPTED FILE-----"];
-        if !starts.iter().any(|start| encrypted.trim_ascii_start().starts_with(start)) {
+        if !Secret::is_age_file(&encrypted) {
             let found = Diagnostic::error(value.span, format!("{path} is not encrypted with age"));
             let help = format!("every host could read it; run `age -R admins.txt -o {path}`");
             self.sink.add(found.with_help(help));
