@@ -36,21 +36,25 @@ pub(super) async fn serve(engine: &Engine, ours: &Listed, is_wanted: bool) -> an
         format!(
             "[ ! -f {file} ] && [ -d /tmp/hello-h1 ] && command -v busybox || exit 0
             printf %s '{SERVER_SCRIPT}' >{file}; sh {file}
-            for _ in $(seq 50); do
+            for _ in $(seq 500); do
                 busybox nc ${{NODE_ADDRESS:-127.0.0.1}} ${{NODE_PORT:-8080}} </dev/null && break
-                sleep 0.1
+                sleep 0.01
             done"
         )
     } else {
         format!("[ -f {file} ] && kill $(cat {file}.pid); rm -f {file} {file}.pid")
     };
-    command::shell(engine, &node.id, &script, engine.step_limit()).await?;
+    command::in_open_shell(engine, &node.id, &script, engine.step_limit()).await?;
     Ok(())
 }
 
 /// Returns the address, whether or not a server listens there. `None` if there is no cluster.
 pub async fn web_address(engine: &Engine, cluster: &str) -> Option<SocketAddr> {
-    let place = find::cluster(engine, cluster).await.ok()?.place()?;
+    address_in(&find::cluster(engine, cluster).await.ok()?)
+}
+
+fn address_in(ours: &Listed) -> Option<SocketAddr> {
+    let place = ours.place()?;
     if place.local() {
         // See `NODE_PORT` in the environment of plain processes.
         return Some((place.ip(1), place.port(1)).into());
@@ -59,8 +63,8 @@ pub async fn web_address(engine: &Engine, cluster: &str) -> Option<SocketAddr> {
 }
 
 /// Returns the link to the page, if a web server answers.
-pub(super) async fn link(engine: &Engine, cluster: &str) -> Option<String> {
-    let address = web_address(engine, cluster).await?;
+pub(super) async fn link(ours: &Listed) -> Option<String> {
+    let address = address_in(ours)?;
     // The engine accepts connections to a published port even if nothing listens behind it.
     let ask = move || {
         let mut connection = TcpStream::connect_timeout(&address, ANSWER_LIMIT).ok()?;

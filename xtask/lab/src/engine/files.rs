@@ -1,9 +1,16 @@
 //! Copies files into and out of a container as tar archives.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use bollard::{Docker, query_parameters as query};
 use futures_util::StreamExt;
 
-use super::{Answer, Backend, Engine, EngineError, without_time_limit};
+use super::{Answer, Backend, Engine, EngineError, ExecRequest, without_time_limit};
+
+/// The largest archive that goes through a shell. Linux limits one argument to 128 KiB.
+const SHELL_ARCHIVE_BYTES_MAX: usize = 64 << 10;
+/// The bits of a file's mode that do not say its type, in the engine's format.
+const PERMISSION_BITS: u32 = 0o777;
 
 /// A file or directory to put into a container.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,6 +33,50 @@ impl Engine {
             Backend::Local(local) => return local.upload(id, folder, entries),
         };
         send(&docker, id, folder, archive(entries)).await
+    }
+
+    /// Like [`Engine::upload`], beside other commands in the container's open shell. The engine
+    /// starts a process of its own for each upload, which takes ten times as long.
+    pub(crate) async fn upload_in_open_shell(
+        &self,
+        id: &str,
+        folder: &str,
+        entries: &[FileEntry],
+    ) -> Answer<()> {
+        if let Ok(archive) = archive(entries)
+            && archive.len() <= SHELL_ARCHIVE_BYTES_MAX
+        {
+            let script = r#"printf %s "$2" | base64 -d | tar -xf - -C "$1""#;
+            if self.try_script(id, script, &[folder, &STANDARD.encode(archive)]).await.is_some() {
+                return Ok(());
+            }
+        }
+        self.upload(id, folder, entries).await
+    }
+
+    /// Reads a regular file in the container's open shell. After `None`, use [`Engine::download`].
+    pub(crate) async fn read_in_open_shell(&self, id: &str, path: &str) -> Option<Vec<u8>> {
+        self.try_script(id, r#"[ -f "$1" ] && [ ! -L "$1" ] && cat "$1""#, &[path]).await
+    }
+
+    /// The output of a script, if this is a running container and the script succeeds.
+    async fn try_script(&self, id: &str, script: &str, arguments: &[&str]) -> Option<Vec<u8>> {
+        if self.is_local() {
+            return None;
+        }
+        let words = [&["sh", "-c", script, "sh"][..], arguments].concat();
+        let argv = words.into_iter().map(str::to_owned).collect();
+        let running = self.exec_in_open_shell(id, ExecRequest { argv, env: Vec::new() });
+        let (exit, output) = tokio::time::timeout(self.step_limit(), running).await.ok()?.ok()?;
+        (exit == 0).then_some(output)
+    }
+
+    /// The size of a regular file in a container. The engine starts no process for this answer.
+    pub(crate) async fn file_size(&self, id: &str, path: &str) -> Option<usize> {
+        let Backend::Docker(docker) = &self.backend else { return None };
+        let options = query::ContainerArchiveInfoOptionsBuilder::new().path(path).build();
+        let file = docker.get_container_archive_info(id, Some(options)).await.ok()?;
+        usize::try_from(file.size).ok().filter(|_| file.file_mode <= PERMISSION_BITS)
     }
 
     /// Replaces a file of a container with a symbolic link. `path` has no leading slash.

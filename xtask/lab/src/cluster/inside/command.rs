@@ -81,6 +81,16 @@ pub(crate) async fn program(
     run(engine, id, program_words(argv), timeout, Start::Alone).await
 }
 
+/// Like [`program`], for one of many commands in the same node.
+pub(crate) async fn program_in_open_shell(
+    engine: &Engine,
+    id: &str,
+    argv: &[String],
+    timeout: Duration,
+) -> Answer<Output> {
+    run(engine, id, program_words(argv), timeout, Start::InOpenShell).await
+}
+
 /// Runs what the user has typed: a single word is a line for the shell.
 pub(crate) async fn typed(
     engine: &Engine,

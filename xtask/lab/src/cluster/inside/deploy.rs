@@ -156,7 +156,8 @@ pub(crate) async fn deploy(
         drop(command::end(engine, &node.id).await);
     }
     let remove = ["rm", "-rf", &folder].map(str::to_owned);
-    let removed = command::program(engine, &node.id, &remove, engine.step_limit()).await;
+    let removed =
+        command::program_in_open_shell(engine, &node.id, &remove, engine.step_limit()).await;
     drop(phase);
     stop.release();
     let output = done?;
@@ -179,7 +180,7 @@ pub(crate) async fn deploy(
         web_page::serve(engine, &ours, true).await?;
     }
     if output.exit == 0
-        && let Some(link) = web_page::link(engine, &global.name).await
+        && let Some(link) = web_page::link(&ours).await
     {
         ui.line("open", &link);
     }
@@ -222,7 +223,7 @@ async fn create(engine: &Engine, id: &str) -> anyhow::Result<String> {
     // Do not use `/tmp`, because nodes that run as plain processes all share one `/tmp`. Each node
     // has its own configuration directory, so create the new directory there.
     let words = ["mktemp", "-d", &format!("{CONFIGURATION}/deploy.XXXXXX")].map(str::to_owned);
-    let output = command::program(engine, id, &words, engine.step_limit()).await?;
+    let output = command::program_in_open_shell(engine, id, &words, engine.step_limit()).await?;
     match (output.exit, output.lines.as_slice()) {
         (0, [folder]) => Ok(folder.clone()),
         _ => Err(Exit::error(Exit::FAILED, output.lines.join("; "))),
@@ -235,12 +236,12 @@ async fn run(
     (sent, folder): (&Sent, &str),
     arguments: Vec<String>,
 ) -> anyhow::Result<Output> {
-    engine.upload(id, folder, &sent.files).await?;
+    engine.upload_in_open_shell(id, folder, &sent.files).await?;
     // The nodes hold no data of value, so no change needs consent.
     let script = ["sh", "-c", "cd \"$0\" && exec quorate deploy --confirm all \"$@\"", folder];
     let words: Vec<String> = script.into_iter().map(str::to_owned).chain(arguments).collect();
     // The command has its own `--wait`.
-    Ok(command::program(engine, id, &words, NO_LIMIT).await?)
+    Ok(command::program_in_open_shell(engine, id, &words, NO_LIMIT).await?)
 }
 
 /// The arguments of `quorate deploy`. The path starts with `./`, so that a directory named

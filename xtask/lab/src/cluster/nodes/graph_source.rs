@@ -24,12 +24,14 @@ use crate::ui::Ui;
 const STARTED_WITH: &str = "/etc/quorate/started-with";
 /// Written to that file, this asks the agent to apply deploys. The agent replaces it when it does.
 const HANDOVER: &[u8] = b"handover\n";
+/// The content of that file on a node that applies deploys.
+const DEPLOYS: &[u8] = b"deploys\n";
 /// After this time without an answer, the agent counts as too old for a handover.
 const HANDOVER_LIMIT: Duration = Duration::from_secs(20);
 /// How long restarted agents may take to report to the store. Without a quorum, they never do.
 const REPORT_LIMIT: Duration = Duration::from_secs(60);
 /// The pause between two questions about that. Nothing tells a process outside the nodes.
-const REPORT_PAUSE: Duration = Duration::from_millis(100);
+const REPORT_PAUSE: Duration = Duration::from_millis(20);
 
 /// Where an agent gets its graph.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -173,10 +175,13 @@ async fn hand_over<'a>(
     node: &'a SwitchableNode,
 ) -> anyhow::Result<Option<&'a String>> {
     let is_asked = node.running == Some(GraphSource::File);
+    // The request comes first, because the agent looks for it when the graph file changes.
+    let mut files = Vec::new();
     if is_asked {
-        engine.upload(&node.id, "/", &copy::entries(STARTED_WITH, HANDOVER, 0o644)).await?;
+        files.extend(copy::entries(STARTED_WITH, HANDOVER, 0o644));
     }
-    engine.upload(&node.id, "/", &without_graph_file()).await?;
+    files.extend(without_graph_file());
+    engine.upload_in_open_shell(&node.id, "/", &files).await?;
 
     let start = Instant::now();
     while is_asked && start.elapsed() < HANDOVER_LIMIT {
@@ -194,12 +199,22 @@ async fn inspect(engine: &Engine, ours: &Listed) -> anyhow::Result<Vec<Switchabl
         Agent::parse(labels::get(&node.labels, labels::AGENT)) == Agent::Switchable
     });
     let inspections = nodes.into_iter().map(async |(host, node)| {
-        let (file, started) =
-            tokio::try_join!(graph_file(engine, node), started_with(engine, &node.id))?;
+        let (file, started) = if surely_applies_deploys(engine, &node.id).await {
+            (GraphFile::Absent, Some(GraphSource::Deploys))
+        } else {
+            (graph_file(engine, node).await?, started_with(engine, &node.id).await?)
+        };
         let running = started.filter(|_| node.state == State::Running);
         Ok(SwitchableNode { host, id: node.id.clone(), file, running })
     });
     try_join_all(inspections).await
+}
+
+/// Recognises the usual case without reading a file, which is slow. Each text in [`STARTED_WITH`]
+/// has another length.
+async fn surely_applies_deploys(engine: &Engine, id: &str) -> bool {
+    engine.file_size(id, GRAPH).await == Some(0)
+        && engine.file_size(id, STARTED_WITH).await == Some(DEPLOYS.len())
 }
 
 fn report(cluster: &str, restarted: &[(String, GraphSource)], ui: &Ui) {
@@ -274,7 +289,7 @@ async fn graph_file(engine: &Engine, node: &Container) -> anyhow::Result<GraphFi
 async fn started_with(engine: &Engine, id: &str) -> anyhow::Result<Option<GraphSource>> {
     Ok(match read(engine, id, STARTED_WITH).await?.as_deref() {
         Some(b"file\n" | HANDOVER) => Some(GraphSource::File),
-        Some(b"deploys\n") => Some(GraphSource::Deploys),
+        Some(DEPLOYS) => Some(GraphSource::Deploys),
         _ => None,
     })
 }
@@ -282,6 +297,9 @@ async fn started_with(engine: &Engine, id: &str) -> anyhow::Result<Option<GraphS
 /// Reads a file of a node, which need not be running. A missing file is empty. `None` for a link or
 /// a directory.
 async fn read(engine: &Engine, id: &str, path: &str) -> anyhow::Result<Option<Vec<u8>>> {
+    if let Some(bytes) = engine.read_in_open_shell(id, path).await {
+        return Ok(Some(bytes));
+    }
     let archive = match engine.download(id, path).await {
         Err(failure) if failure.trouble == Trouble::Missing => return Ok(Some(Vec::new())),
         archive => archive?,

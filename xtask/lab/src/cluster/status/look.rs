@@ -110,7 +110,8 @@ async fn until_paused(engine: &Engine, id: &str) {
 /// Asks a node for the `state` of each host in `quorate deploy status`. Empty without an answer.
 pub(crate) async fn host_states(engine: &Engine, id: &str) -> BTreeMap<String, String> {
     let words = ["quorate", "deploy", "status", "--json"].map(str::to_owned);
-    let Ok(output) = command::program(engine, id, &words, engine.step_limit()).await else {
+    let Ok(output) = command::program_in_open_shell(engine, id, &words, engine.step_limit()).await
+    else {
         return BTreeMap::new();
     };
     let status: Value = serde_json::from_str(&output.lines.join("\n")).unwrap_or_default();
