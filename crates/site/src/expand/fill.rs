@@ -147,8 +147,7 @@ impl Expander<'_> {
     /// Records a few findings of an item, and at most one for each place. If the first error of the
     /// declaration is among them, it is always kept, because it marks the whole result as failed.
     fn record_findings(&mut self, findings: Vec<Diagnostic>, loop_item: Option<&LoopItem>) {
-        let room = FINDINGS_MAX.saturating_sub(self.expanded.findings.len()).max(1);
-        for mut finding in findings.into_iter().take(room) {
+        for mut finding in findings {
             if let (Some(item), Some(list)) = (loop_item, &self.body.for_each) {
                 finding.related.push((list.span, format!("for the item {}", brief(item.shown()))));
             }

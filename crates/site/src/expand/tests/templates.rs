@@ -163,6 +163,16 @@ resources:
 }
 
 #[test]
+fn error_of_an_item_is_reported_after_many_warnings() {
+    // Each item has three warnings, and the second one also has a relative path.
+    let found = findings(
+        "resources: {file: [{name: 'f{{ item | length }}', path: '{{ item }}*', content: x,
+           mode: '420', force: false, for_each: [/a, b]}]}",
+    );
+    assert!(found.contains("absolute"), "{found}");
+}
+
+#[test]
 fn growing_values_are_stopped() {
     let doubling = "{% set x = [1] %}".to_owned() + &"{% set x = [x, x] %}".repeat(200);
     let deep = "{% set x = 1 %}".to_owned() + &"{% set x = [x] %}".repeat(100);
