@@ -212,6 +212,7 @@ impl Desired {
         }
 
         self.inputs.exports = exports;
+        self.publication.find_unread_exports(&self.inputs);
         self.schedule_export_check();
     }
 
@@ -318,7 +319,7 @@ impl Desired {
     /// Notes that a resource has started to run. Returns the index of the export that has waited
     /// for this, in the last [`Effect::Publish`].
     pub fn note_started(&mut self, id: &ResourceId) -> Option<usize> {
-        self.publication.release(id)
+        self.publication.release(id, &self.inputs)
     }
 
     /// Stops waiting for those exports of this host that will never be published.

@@ -30,6 +30,9 @@ pub(super) struct Publication {
     /// The index of the export that waits for each resource.
     delayed: HashMap<ResourceId, usize>,
     pub(super) published: PublishView,
+    /// Whether this host has yet to read one of the `wanted` exports back. The loop asks after each
+    /// event, so the answer is kept up to date instead of being searched for.
+    has_unread_export: bool,
     /// What the gate has decided about the exports with `while`.
     offers: BTreeMap<Address, Offer>,
     /// These exports as the records of their services have them.
@@ -39,10 +42,19 @@ pub(super) struct Publication {
 }
 
 impl Publication {
-    pub(super) fn release(&mut self, id: &ResourceId) -> Option<usize> {
+    /// Ends the wait of the export that belongs to this resource, and returns its index.
+    pub(super) fn release(&mut self, id: &ResourceId, inputs: &Inputs) -> Option<usize> {
         let index = self.delayed.remove(id)?;
-        self.wanted.as_mut()?.get_mut(index)?.awaits = None;
+        let export = self.wanted.as_mut()?.get_mut(index)?;
+        export.awaits = None;
+        self.has_unread_export |= is_unread(export, inputs);
         Some(index)
+    }
+
+    /// Call this when the wanted exports or those in the store have changed.
+    pub(super) fn find_unread_exports(&mut self, inputs: &Inputs) {
+        let mut wanted = self.wanted.iter().flatten();
+        self.has_unread_export = wanted.any(|export| is_unread(export, inputs));
     }
 
     /// What the store must have for a declared export with `while`: its recorded version, and any
@@ -115,6 +127,17 @@ impl Publication {
     pub(super) fn was_rejected(&self, own: &OwnExport) -> bool {
         self.published.refused.contains(&own.export.address)
     }
+}
+
+/// Whether an export is ready, and missing from a topic that this host follows.
+fn is_unread(export: &WantedExport, inputs: &Inputs) -> bool {
+    let view = &inputs.exports;
+    let is_ready = export.problem.is_none() && export.awaits.is_none();
+    if !is_ready || !view.slots.contains(&export.topic()) {
+        return false;
+    }
+    let address = export.address(&inputs.me.host);
+    view.exports.binary_search_by(|read| read.address.cmp(&address)).is_err()
 }
 
 impl Desired {
@@ -208,6 +231,7 @@ impl Desired {
         // Before the policy is known, a forbidden export could reach the store.
         if operator_settings.complete && publication.wanted.as_ref() != Some(&wanted) {
             publication.wanted = Some(wanted.clone());
+            publication.find_unread_exports(&self.inputs);
             self.effects.push_back(Effect::Publish(wanted));
         }
         self.subscribe(self.program().collect.clone());
@@ -236,16 +260,10 @@ impl Desired {
         if self.inputs.options.overrides.noop {
             return true;
         }
-        let Some(wanted) = &self.publication.wanted else {
+        if self.publication.wanted.is_none() {
             return self.program().resources.iter().all(|spec| spec.export.is_none());
-        };
-        let view = &self.inputs.exports;
-        let mut ready = wanted.iter().filter(|it| it.problem.is_none() && it.awaits.is_none());
-        ready.all(|export| {
-            let address = export.address(&self.inputs.me.host);
-            view.exports.binary_search_by(|read| read.address.cmp(&address)).is_ok()
-                || !view.slots.contains(&export.topic())
-        })
+        }
+        !self.publication.has_unread_export
     }
 
     /// The agent does not wait for an export after an error that no retry can fix.
