@@ -312,9 +312,10 @@ fn observe(
 ) -> io::Result<Option<Summary>> {
     let mut summary = Summary::default();
     let mut changed = BTreeSet::new();
+    // Any answer shows that the agent's loop runs. The status of a large site would be expensive.
     let mut stream = loop {
         match socket::connect(state_dir) {
-            Ok(stream) if quorate_agent::api::status::ask(state_dir).is_ok() => break stream,
+            Ok(stream) if socket::ask(state_dir, socket::Topic::Metrics).is_ok() => break stream,
             _ => std::thread::sleep(LOOK),
         }
     };

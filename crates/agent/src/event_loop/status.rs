@@ -54,7 +54,10 @@ pub(super) fn answer(agent: &mut Agent, request: Request) {
         Topic::Exports | Topic::Collect => answer_with_all_exports(agent, topic, name, answer),
         Topic::Graph => reply(answer, agent.picture().to_string()),
         Topic::Metrics => reply(answer, agent.metrics()),
-        Topic::Status => reply(answer, agent.status().to_json().to_string()),
+        Topic::Status => {
+            let text = serde_json::to_string(&agent.status());
+            reply(answer, text.expect("all maps in a status have text keys"));
+        }
     }
 }
 
