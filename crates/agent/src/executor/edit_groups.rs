@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 
 use super::run::{AsyncRun, RunEnd};
 use quorate_base::task;
-use quorate_kinds::kind::EditGroup;
+use quorate_kinds::kind::{EditCache, EditGroup};
 
 /// The name of the file, and the directory to which a collect rule confines it.
 pub(super) type EditedFile = (String, Option<Arc<Path>>);
@@ -54,7 +54,9 @@ impl EditGroups {
 async fn run_in_order(edits: Vec<WaitingEdit>) -> Vec<RunEnd> {
     let mut ended = Vec::with_capacity(edits.len());
     let mut group = Vec::new();
-    for WaitingEdit { run, is_guarded } in edits {
+    let cache = EditCache::default();
+    for WaitingEdit { mut run, is_guarded } in edits {
+        run.ready.context.cache = cache.clone();
         if is_guarded {
             ended.extend(run_together(std::mem::take(&mut group)).await);
             ended.push(run.run().await);

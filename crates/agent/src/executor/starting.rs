@@ -24,7 +24,7 @@ use quorate_base::spec::Fields;
 use quorate_engine::graph::catalog;
 use quorate_engine::scheduler::brake::Start;
 use quorate_engine::scheduler::{Event, RunId, VertexId};
-use quorate_kinds::kind::{Context, InGraph, Resource, SentValues};
+use quorate_kinds::kind::{Context, EditCache, InGraph, Resource, SentValues};
 use quorate_kinds::ledger::Recorder;
 use quorate_machine::directory::OpenDirectories;
 use quorate_services::RunTerms;
@@ -240,6 +240,7 @@ impl Executor {
             validation: None,
             replaces: None,
             edits: None,
+            cache: EditCache::default(),
             in_graph: InGraph {
                 id: draft.vertex.resource.clone(),
                 graph: self.running.graph.clone(),

@@ -12,7 +12,7 @@ use quorate_engine::gate::HeldChange;
 use quorate_engine::graph::Graph;
 use quorate_engine::undo;
 use quorate_exchange::questions::WaitingUndo;
-use quorate_kinds::kind::{Context, PathsInGraph, Vertex};
+use quorate_kinds::kind::{Context, EditCache, PathsInGraph, Vertex};
 use quorate_kinds::ledger::{Entry, Fate, Hold, Ledger, Owner};
 use quorate_kinds::names::{ARCHIVE, UNDO};
 use quorate_kinds::steps::{OtherChanges, UndoForecast, UndoStep};
@@ -146,10 +146,12 @@ impl Preview {
     fn steps(&self) -> Vec<TrialStep> {
         let graph = self.graph.clone();
         let managed = PathsInGraph::new(move || graph.managed_paths());
+        let cache = EditCache::default();
         let mut all = Vec::new();
         for (step, own) in undo::steps(&Vec::from_iter(&self.entries), &self.graph, &self.ledger) {
             let id = ResourceId::new(UNDO, step.resource.as_str());
             let cx = self.around.dry_context(&self.graph, &id, managed.clone());
+            let cx = Context { cache: cache.clone(), ..cx };
             let held =
                 undo::holds(own.iter().copied()).into_values().next().map(|it| it.to_string());
             let mut entries: Vec<Entry> = own.into_iter().cloned().collect();

@@ -7,7 +7,9 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
 use super::refreshes::await_records;
-use super::{EditGroup, InGraph, OldEdits, Outcome, PathsInGraph, SentValues, Validation};
+use super::{
+    EditCache, EditGroup, InGraph, OldEdits, Outcome, PathsInGraph, SentValues, Validation,
+};
 use crate::ledger::Recorder;
 use quorate_base::ident::HostName;
 use quorate_base::store::Store;
@@ -57,6 +59,8 @@ pub struct Context {
     pub replaces: Option<Arc<dyn OldEdits>>,
     /// Set if the edit of the run shares its read and its write with others.
     pub edits: Option<Arc<EditGroup>>,
+    /// What the edits that run together have found out about their files.
+    pub cache: EditCache,
     /// If this token is cancelled, the resource kills its child processes and returns soon.
     pub cancel: CancellationToken,
 }
@@ -85,6 +89,7 @@ impl Context {
             validation: None,
             replaces: None,
             edits: None,
+            cache: EditCache::default(),
             in_graph,
             cancel: CancellationToken::new(),
         }

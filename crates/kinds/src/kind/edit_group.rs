@@ -4,11 +4,10 @@
 //! results count only if the draft is then written. Otherwise each edit runs again alone, which
 //! gets past a race with another program, or finds the cause.
 
-use std::any::Any;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Mutex, OnceLock, PoisonError};
 
 use super::Outcome;
 use super::file_edit::{
@@ -30,8 +29,6 @@ pub struct EditGroup {
     is_dissolved: AtomicBool,
     /// Whether a line has found none of the later lines in the file. Nor will those.
     pub(crate) appends: AtomicBool,
-    /// See [`EditGroup::cache`].
-    cache: OnceLock<Arc<dyn Any + Send + Sync>>,
 }
 
 /// A file with the edits so far.
@@ -101,12 +98,6 @@ impl EditGroup {
         Some((draft.path.clone(), draft.content.clone()?))
     }
 
-    /// A value that the edits of one kind share, such as the parsed file.
-    pub(crate) fn cache<T: Any + Default + Send + Sync>(&self) -> Arc<T> {
-        let cache = self.cache.get_or_init(|| Arc::new(T::default()));
-        cache.clone().downcast().unwrap_or_default()
-    }
-
     /// Makes all edits run again alone.
     pub(crate) fn dissolve(&self) {
         self.is_dissolved.store(true, Ordering::Relaxed);
@@ -153,13 +144,14 @@ impl Draft {
 mod tests {
     use std::fs;
     use std::path::Path;
+    use std::sync::Arc;
 
     use proptest::prelude::*;
     use proptest::test_runner::RngSeed;
 
     use super::*;
-    use crate::kind::Context;
     use crate::kind::test_run::{build, context};
+    use crate::kind::{Context, EditCache};
     use crate::ledger::{Entries, Ledger, Owner, Recorder};
 
     type Declaration = (&'static str, &'static [(&'static str, &'static str)]);
@@ -193,6 +185,7 @@ mod tests {
         let state = tempfile::tempdir().unwrap();
         let ledger = Arc::new(Ledger::empty(state.path()));
 
+        let shared_cache = group.as_ref().map(|_| EditCache::default());
         let mut results = Vec::new();
         for (number, (kind, fields)) in edits.iter().enumerate() {
             let resource = format!("{kind}[{number}]");
@@ -208,7 +201,8 @@ mod tests {
                 new_entries: Mutex::default(),
             };
             let recorder = Some(Arc::new(recorder));
-            let cx = Context { recorder, edits: group.clone(), ..context() };
+            let cache = shared_cache.clone().unwrap_or_default();
+            let cx = Context { recorder, edits: group.clone(), cache, ..context() };
             let fields = [fields, &[("file", path.to_str().unwrap())][..]].concat();
             results.push(build(kind, "edit", &fields).unwrap().run(&cx).await);
         }

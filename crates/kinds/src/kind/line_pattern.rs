@@ -1,6 +1,8 @@
 //! Regular expressions for lines, and contents that refer to their groups, as Python writes both.
 
 use regex::bytes::{Captures, Regex, RegexBuilder};
+use regex_syntax::ParserBuilder;
+use regex_syntax::hir::{Hir, HirKind};
 use thiserror::Error;
 
 use quorate_machine::line_end;
@@ -20,7 +22,11 @@ pub(crate) enum PatternError {
 
 /// A pattern that is searched in one line at a time, without the line's ending.
 #[derive(Clone, Debug)]
-pub struct LinePattern(Regex);
+pub struct LinePattern {
+    regex: Regex,
+    /// See [`LinePattern::required_text`].
+    required_text: Vec<u8>,
+}
 
 impl PartialEq for LinePattern {
     fn eq(&self, other: &Self) -> bool {
@@ -37,9 +43,15 @@ impl LinePattern {
         let source = quorate_template::python_pattern(text).ok_or(PatternError::Repeated)?;
 
         // Without Unicode, a dot also matches the bytes of a file in another encoding.
-        let mut builder = RegexBuilder::new(&source);
-        match builder.unicode(!text.is_ascii()).size_limit(COMPILED_BYTES_MAX).build() {
-            Ok(regex) => Ok(LinePattern(regex)),
+        let is_unicode = !text.is_ascii();
+        match RegexBuilder::new(&source).unicode(is_unicode).size_limit(COMPILED_BYTES_MAX).build()
+        {
+            Ok(regex) => {
+                let tree =
+                    ParserBuilder::new().unicode(is_unicode).utf8(false).build().parse(&source);
+                let required_text = tree.as_ref().map(longest_required_text).unwrap_or_default();
+                Ok(LinePattern { regex, required_text: required_text.to_vec() })
+            }
             Err(regex::Error::Syntax(report)) => {
                 let cause = report.lines().last().unwrap_or_default();
                 Err(PatternError::Syntax(cause.trim_start_matches("error: ").to_owned()))
@@ -49,23 +61,42 @@ impl LinePattern {
     }
 
     pub(crate) fn as_str(&self) -> &str {
-        self.0.as_str()
+        self.regex.as_str()
+    }
+
+    /// A text that each matching line contains. It may be empty. Searching a file for it is much
+    /// faster than trying the pattern on each line.
+    pub(crate) fn required_text(&self) -> &[u8] {
+        &self.required_text
     }
 
     pub(crate) fn matches(&self, line: &[u8]) -> bool {
-        self.0.is_match(line_end::without(line))
+        self.regex.is_match(line_end::without(line))
     }
 
     /// The line that replaces `line`, or `None` if that does not match.
     pub(crate) fn rewrite(&self, line: &[u8], template: &LineTemplate) -> Option<Vec<u8>> {
-        Some(template.fill(&self.0.captures(line_end::without(line))?))
+        Some(template.fill(&self.regex.captures(line_end::without(line))?))
     }
 
     fn group(&self, name: &str) -> Option<usize> {
         match name.parse() {
-            Ok(number) => (number < self.0.captures_len()).then_some(number),
-            Err(_) => self.0.capture_names().position(|own| own == Some(name)),
+            Ok(number) => (number < self.regex.captures_len()).then_some(number),
+            Err(_) => self.regex.capture_names().position(|own| own == Some(name)),
         }
+    }
+}
+
+/// The longest literal that is neither optional nor one of several alternatives.
+fn longest_required_text(pattern: &Hir) -> &[u8] {
+    match pattern.kind() {
+        HirKind::Literal(literal) => &literal.0,
+        HirKind::Capture(group) => longest_required_text(&group.sub),
+        HirKind::Concat(parts) => {
+            let texts = parts.iter().map(longest_required_text);
+            texts.max_by_key(|text| text.len()).unwrap_or_default()
+        }
+        _ => &[],
     }
 }
 
@@ -127,5 +158,25 @@ impl LineTemplate {
             });
         }
         line
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn required_text_is_in_every_match() {
+        for (pattern, required) in [
+            (r"^#?\s*Port\s", "Port"),
+            (r"^(a\.b)=(.*)$", "a.b"),
+            ("^é+ café?", " caf"),
+            ("(long)?a", "a"),
+            ("one|two", ""),
+            ("(?i)port", ""),
+        ] {
+            let parsed = LinePattern::parse(pattern).unwrap();
+            assert_eq!(parsed.required_text(), required.as_bytes(), "{pattern}");
+        }
     }
 }

@@ -200,7 +200,7 @@ pub(crate) type BlockingUndo = fn(&UndoJob) -> Result<UndoEffect, String>;
 pub(crate) type Reverted = Result<(Vec<u8>, Verb), UndoEffect>;
 
 /// Fails if the entry is damaged.
-pub(crate) type TextUndo = fn(&Entry, &[u8]) -> Result<Reverted, String>;
+pub(crate) type TextUndo = fn(&UndoJob, &[u8]) -> Result<Reverted, String>;
 
 /// A resource that may need the place of an old object.
 #[derive(Clone)]

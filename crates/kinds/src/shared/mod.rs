@@ -1,6 +1,6 @@
 //! The code that several kinds share. Each folder uses only those before it in this list.
 //!
-//! - `lines` splits a string into lines, and `http` fetches a URL.
+//! - `lines` finds the lines of a text, and `http` fetches a URL.
 //! - `paths` reads and changes one path.
 //! - `validate` lets a command test a change.
 //! - `edit` changes a part of a file.

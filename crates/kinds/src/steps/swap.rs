@@ -70,13 +70,13 @@ impl Swapped {
 }
 
 /// `None` for a damaged entry, whose own step reports that.
-fn reverted(entry: &Entry, text: &[u8]) -> Option<Reverted> {
-    kind::find_undo(&entry.kind)?.in_text()?(entry, text).ok()
+fn reverted(job: &UndoJob, text: &[u8]) -> Option<Reverted> {
+    kind::find_undo(&job.entry.kind)?.in_text()?(job, text).ok()
 }
 
 /// Whether the new edit would overwrite the old one, or would turn out differently without it.
-fn overlaps(entry: &Entry, text: &[u8], plan: &dyn Fn(&[u8]) -> EditPlan) -> bool {
-    let undo = |text: &[u8]| Some(reverted(entry, text)?.ok()?.0);
+fn overlaps(job: &UndoJob, text: &[u8], plan: &dyn Fn(&[u8]) -> EditPlan) -> bool {
+    let undo = |text: &[u8]| Some(reverted(job, text)?.ok()?.0);
     let edit = |text: Vec<u8>| plan(&text).ok().flatten().map_or(text, |edit| edit.content);
     undo(&edit(text.to_vec())) != undo(text).map(edit)
 }
@@ -118,10 +118,10 @@ impl OldEdits for SwapAttempt {
         effects.clear();
         let mut cleared = present.to_vec();
         for (at, OldEdit { job, is_certain, .. }) in self.all.iter().enumerate() {
-            if !is_certain && !self.chosen.contains(&at) && !overlaps(&job.entry, &cleared, plan) {
+            if !is_certain && !self.chosen.contains(&at) && !overlaps(job, &cleared, plan) {
                 continue;
             }
-            match reverted(&job.entry, &cleared) {
+            match reverted(job, &cleared) {
                 Some(Ok((content, verb))) => {
                     cleared = content;
                     effects.push((at, UndoEffect::Undone(verb)));

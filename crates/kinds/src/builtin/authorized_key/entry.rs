@@ -1,13 +1,15 @@
 //! Remembers the entry that a resource has written, and removes entries.
 
+use std::collections::HashMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 use nix::unistd::User;
 use serde::{Deserialize, Serialize};
 
 use crate::kind::{Context, KeyEntry, Name, Outcome};
-use crate::shared::access::key;
+use crate::shared::access::key::{self, KeyIndex};
 use crate::shared::access::key_file::KeyFile;
 use crate::shared::access::key_search::{KEYS, OLD_KEYS, look_up};
 use crate::shared::edit;
@@ -23,6 +25,25 @@ struct Record {
     v: u32,
     /// The current entry, and earlier ones that could not be removed yet.
     entries: Vec<KeyEntry>,
+}
+
+/// The keys that the resources of the graph want, by their fingerprints.
+#[derive(Default)]
+struct DeclaredKeys(OnceLock<HashMap<String, Vec<KeyEntry>>>);
+
+impl DeclaredKeys {
+    fn with_fingerprint(&self, fingerprint: &str, cx: &Context) -> &[KeyEntry] {
+        let all = self.0.get_or_init(|| {
+            let mut all = HashMap::<String, Vec<KeyEntry>>::new();
+            for name in cx.in_graph.declared() {
+                if let Name::Key(entry) = name {
+                    all.entry(entry.fingerprint.clone()).or_default().push(*entry);
+                }
+            }
+            all
+        });
+        all.get(fingerprint).map_or(&[], Vec::as_slice)
+    }
 }
 
 impl KeyEntry {
@@ -51,10 +72,12 @@ impl KeyEntry {
         stays: impl Fn(&Path) -> bool,
         cx: &Context,
     ) -> Result<Outcome, String> {
+        let index = cx.cache.get::<KeyIndex>();
         let remove = |path: &PathBuf| {
             let at = ConfinedPath { path, within: cx.within.as_deref() };
-            let plan =
-                |old: &[u8]| Ok(key::plan(old, &self.fingerprint, None).filter(|_| !stays(path)));
+            let plan = |old: &[u8]| {
+                Ok(key::plan(old, &self.fingerprint, None, &index).filter(|_| !stays(path)))
+            };
             match user {
                 Some(user) => edit::announced(&KeyFile { at, user, mkdir: false }, cx, plan),
                 // A later user of this name must not inherit the key.
@@ -80,8 +103,9 @@ impl KeyEntry {
 
     /// Whether a resource of the graph wants this key in the file at `path`.
     pub(super) fn is_declared_in(&self, path: &Path, cx: &Context) -> bool {
-        let is_there = |name| matches!(name, Name::Key(it) if it.is_at(&self.fingerprint, path));
-        cx.in_graph.graph.declared().into_iter().any(is_there)
+        let declared = cx.cache.get::<DeclaredKeys>();
+        let mut entries = declared.with_fingerprint(&self.fingerprint, cx).iter();
+        entries.any(|entry| entry.is_at(&self.fingerprint, path))
     }
 }
 

@@ -9,7 +9,7 @@ mod undo;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::shared::access::key::KeyLine;
+use crate::shared::access::key::{self, KeyIndex, KeyLine};
 use crate::shared::access::key_file::KeyFile;
 use async_trait::async_trait;
 use nix::unistd::{Uid, User};
@@ -105,30 +105,28 @@ fn build(_: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Field
     }
     let (key, line) = read_line(&mut reader).unwrap_or_default();
     let wanted = Wanted {
-        line: reader.present().then_some(line),
+        line: reader.present().then(|| line.clone()),
         entry: KeyEntry {
             user,
             file: reader.absolute("file"),
-            fingerprint: crate::shared::access::key::fingerprint(&key),
+            fingerprint: key::fingerprint(&key),
         },
         mkdir: reader.flag_or("mkdir", true),
     };
-    reader.done(Arc::new(AuthorizedKey { wanted }) as Arc<dyn Resource>)
+    reader.done(Arc::new(AuthorizedKey { wanted, declared_line: line }) as Arc<dyn Resource>)
 }
 
 /// Returns the key in base64 and its whole line, or records a mistake.
 fn read_line(reader: &mut Reader<'_>) -> Option<(String, String)> {
     let options = reader.list("options").unwrap_or_default();
     let options = Vec::from_iter(options.iter().map(|it| options::quoted(it))).join(",");
-    let is_word =
-        crate::shared::access::key::word(&options).is_some_and(|(word, _)| word == options);
+    let is_word = key::word(&options).is_some_and(|(word, _)| word == options);
     if !is_word || options.starts_with('#') || options.contains(char::is_control) {
         let message = "an option has a line break, an open quote or an unquoted space".to_owned();
         reader.refuse("options", message, "put its value in double quotes: `command=\"ls -l\"`");
     }
     reader.need(&["type", "comment"], "key");
-    let algorithm =
-        reader.text("key").and_then(|key| crate::shared::access::key::algorithm_of(key.trim()));
+    let algorithm = reader.text("key").and_then(|key| key::algorithm_of(key.trim()));
     let (field, line) = match (reader.text("content"), reader.text("key")) {
         (Some(content), None) => ("content", KeyLine::parse(content)),
         (None, Some(key)) => {
@@ -222,14 +220,9 @@ impl Wanted {
         let at = ConfinedPath { path: &path, within: cx.within.as_deref() };
         let file = KeyFile { at, user, mkdir: self.mkdir };
         let replaced = Vec::from_iter(earlier.iter().map(|old| old.fingerprint.as_str()));
-        let plan = |old: &[u8]| {
-            Ok(crate::shared::access::key::plan_in_place(
-                old,
-                &self.entry.fingerprint,
-                line,
-                &replaced,
-            ))
-        };
+        let index = cx.cache.get::<KeyIndex>();
+        let fingerprint = &self.entry.fingerprint;
+        let plan = |old: &[u8]| Ok(key::plan_in_place(old, fingerprint, line, &replaced, &index));
         let outcome = edit::announced(&file, cx, plan)?;
         // sshd reads a second file too.
         for old in &earlier {
@@ -259,6 +252,8 @@ impl Wanted {
 #[derive(Debug)]
 struct AuthorizedKey {
     wanted: Wanted,
+    /// The line with the key, even if that must be absent.
+    declared_line: String,
 }
 
 #[async_trait]
@@ -302,6 +297,7 @@ impl Resource for AuthorizedKey {
     }
 
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
+        cx.cache.get::<KeyIndex>().learn(self.declared_line.as_bytes());
         let wanted = self.wanted.clone();
         edit::run(cx, move |cx| wanted.converge(cx)).await
     }

@@ -9,7 +9,6 @@ use proptest::test_runner::RngSeed;
 
 use super::*;
 use crate::kind::test_run::{build, changed, context, mistakes, would_change};
-use crate::shared::access::key;
 use crate::shared::access::key_search::KEYS;
 use quorate_base::spec::Value;
 use quorate_machine::resource_state::{state_file, write_state};
@@ -46,8 +45,12 @@ fn only_lines_with_the_key_change() {
         ("command=\"a \\\" b\" K\nx\n", None, Some("x\n")),
         ("command=\"echo K\" other key\n", None, None),
     ] {
-        let edit =
-            key::plan(filled(old).as_bytes(), &key::fingerprint(KEY), line.map(filled).as_deref());
+        let edit = key::plan(
+            filled(old).as_bytes(),
+            &key::fingerprint(KEY),
+            line.map(filled).as_deref(),
+            &KeyIndex::default(),
+        );
         assert_eq!(edit.map(|edit| String::from_utf8(edit.content).unwrap()), new.map(filled));
     }
 }
@@ -184,8 +187,9 @@ proptest! {
     fn any_file_converges_in_one_edit(old in "(K|[a#é\" \\\\\r\n]){0,12}", present: bool) {
         let line = present.then(|| filled("restrict K a"));
         let key = key::fingerprint(KEY);
-        if let Some(edit) = key::plan(filled(&old).as_bytes(), &key, line.as_deref()) {
-            prop_assert_eq!(key::plan(&edit.content, &key, line.as_deref()), None);
+        let index = KeyIndex::default();
+        if let Some(edit) = key::plan(filled(&old).as_bytes(), &key, line.as_deref(), &index) {
+            prop_assert_eq!(key::plan(&edit.content, &key, line.as_deref(), &index), None);
         }
     }
 }

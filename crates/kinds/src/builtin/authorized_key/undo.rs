@@ -15,11 +15,11 @@ use crate::kind::{
 };
 use crate::ledger::{Claim, Entry, Fate, Hold, Ledger, Part};
 use crate::risk::Risk;
-use crate::shared::access::key::{self, KeyLine};
+use crate::shared::access::key::{self, KeyIndex, KeyLine};
 use crate::shared::access::key_file::KeyFile;
 use crate::shared::access::key_search::{has_fixed_command, look_up};
 use crate::shared::access::lockout::{Loss, closes_last_way};
-use crate::shared::{edit, lines};
+use crate::shared::edit;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 
@@ -49,27 +49,31 @@ fn entry_of(fields: &Fields) -> Option<(KeyEntry, String)> {
     Some((KeyEntry { user, file, fingerprint: key::fingerprint(&key) }, line))
 }
 
-/// The present line of a key. The `wanted` line speeds up the search. A `draft` stands for the
-/// first file.
+/// The present line of a key. The draft of the run's group stands for the first file.
+fn line_in_run(entry: &KeyEntry, user: &User, cx: &Context) -> Option<String> {
+    let draft = cx.edits.as_ref().and_then(|group| group.content());
+    line_of(entry, user, &cx.cache.get::<KeyIndex>(), draft)
+}
+
+/// The present line of a key that a resource declares with the line `wanted`.
+fn line_on_disk(entry: &KeyEntry, user: &User, wanted: &str) -> Option<String> {
+    let index = KeyIndex::default();
+    index.learn(wanted.as_bytes());
+    line_of(entry, user, &index, None)
+}
+
 fn line_of(
     entry: &KeyEntry,
     user: &User,
-    wanted: Option<&str>,
+    index: &KeyIndex,
     mut draft: Option<Vec<u8>>,
 ) -> Option<String> {
-    let finder = key::finder(wanted);
-    for path in entry.files(Some(user)) {
-        let file = KeyFile { at: (&path).into(), user, mkdir: false };
+    entry.files(Some(user)).iter().find_map(|path| {
+        let file = KeyFile { at: path.into(), user, mkdir: false };
         let content = draft.take().unwrap_or_else(|| edit::content(&file));
-        for line in lines::of(&content).into_iter().filter(|line| finder.find(line).is_some()) {
-            if let Some(found) = KeyLine::parse(&String::from_utf8_lossy(line))
-                && key::fingerprint(found.key) == entry.fingerprint
-            {
-                return Some(found.text());
-            }
-        }
-    }
-    None
+        let place = index.find(&entry.fingerprint, &content).next()?;
+        key::normalized(&content[place])
+    })
 }
 
 /// Whether the ledger decides about an earlier key of a resource: its undo is due, or the guard
@@ -101,8 +105,7 @@ impl Wanted {
             return Ok(earlier);
         }
 
-        let draft = || cx.edits.as_ref().and_then(|group| group.content());
-        let line = line_of(&key, user, self.line.as_deref(), draft());
+        let line = line_in_run(&key, user, cx);
         let Some(recorded) = recorded else {
             notes.record_original(KIND.name, &aspect, Before { line, key });
             return notes.save().map(|()| Vec::new());
@@ -113,9 +116,8 @@ impl Wanted {
             let line = line.filter(|_| !recorded.written.contains(&key.fingerprint));
             notes.set_original(&aspect, Before { line, key: key.clone() });
         }
-        let left = Vec::from_iter(
-            earlier.into_iter().filter(|old| line_of(old, user, None, draft()).is_some()),
-        );
+        let left =
+            Vec::from_iter(earlier.into_iter().filter(|old| line_in_run(old, user, cx).is_some()));
         let mut written = Vec::from_iter(left.iter().map(|old| old.fingerprint.clone()));
         written.extend((!left.is_empty()).then_some(key.fingerprint));
         notes.set_written(&aspect, written);
@@ -188,7 +190,7 @@ impl Undo for Keys {
     fn lets_in(&self, _: &ResourceId, fields: &Fields) -> bool {
         let Some((entry, wanted)) = entry_of(fields) else { return true };
         let Ok(Some(user)) = look_up(&entry.user) else { return true };
-        let Some(present) = line_of(&entry, &user, Some(&wanted), None) else { return true };
+        let Some(present) = line_on_disk(&entry, &user, &wanted) else { return true };
 
         // Other options may allow more, unless the key has none now.
         let options = |line: &str| KeyLine::parse(line).map(|line| line.options.to_owned());
@@ -212,7 +214,7 @@ impl Undo for Keys {
         let entry = ledger.open(&claim(&key.user, key.file.as_deref(), &key.fingerprint))?;
         let original = entry.before::<Before>().ok()?.line?;
         let user = look_up(&key.user).ok()??;
-        let present = line_of(&key, &user, Some(&wanted), None)?;
+        let present = line_on_disk(&key, &user, &wanted)?;
 
         let returns = is_unrestricted(&original) && !is_unrestricted(&present);
         returns.then(|| "the key works without options again".to_owned())
@@ -258,8 +260,7 @@ fn remove(
     job: &UndoJob,
 ) -> Result<UndoEffect, String> {
     let cx = &job.cx;
-    let draft = cx.edits.as_ref().and_then(|group| group.content());
-    let now = user.and_then(|user| line_of(key, user, None, draft));
+    let now = user.and_then(|user| line_in_run(key, user, cx));
     if now.is_some() && job.locks_out(Loss::Key(key))? {
         return Ok(UndoEffect::Held);
     }

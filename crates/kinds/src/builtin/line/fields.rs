@@ -1,5 +1,7 @@
 //! Reads the fields of a `line`, and reports those that contradict each other.
 
+use std::sync::Arc;
+
 use super::plan::{Position, Search, Wanted};
 use crate::kind::fields::Reader;
 use crate::kind::line_pattern::{LinePattern, LineTemplate};
@@ -31,7 +33,7 @@ pub(super) fn read(reader: &mut Reader<'_>) -> Wanted {
         search,
         position: read_position(reader),
         first_match: reader.flag("firstmatch"),
-        other_blocks: Vec::new(),
+        blocks_in_file: Arc::default(),
     }
 }
 

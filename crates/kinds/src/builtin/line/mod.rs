@@ -8,8 +8,9 @@ mod plan;
 mod spans;
 mod undo;
 
+use std::collections::HashMap;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use async_trait::async_trait;
 
@@ -143,20 +144,25 @@ struct Line {
     is_private: bool,
 }
 
+/// The blocks that the resources of the graph keep in each file.
+#[derive(Default)]
+struct BlocksByFile(Mutex<HashMap<PathBuf, Arc<[Wanted]>>>);
+
 impl Line {
-    fn other_blocks(&self, cx: &Context) -> Vec<Wanted> {
-        let mut blocks = Vec::new();
-        cx.in_graph.graph.each_path(&mut |path, id, fields| {
-            if id.kind() == KIND.name
-                && fields.contains_key("marker")
-                && path == self.path
-                && id != cx.in_graph.id()
-            {
-                blocks.push(fields::read(&mut Reader::new(fields)));
-            }
-        });
-        blocks.retain(|block| matches!(block.search, Search::Markers));
-        blocks
+    fn blocks_in_file(&self, cx: &Context) -> Arc<[Wanted]> {
+        let search_graph = || {
+            let mut blocks = Vec::new();
+            cx.in_graph.graph.each_path(&mut |path, id, fields| {
+                if id.kind() == KIND.name && fields.contains_key("marker") && path == self.path {
+                    blocks.push(fields::read(&mut Reader::new(fields)));
+                }
+            });
+            blocks.retain(|block| matches!(block.search, Search::Markers));
+            blocks.into()
+        };
+        let known = cx.cache.get::<BlocksByFile>();
+        let mut known = known.0.lock().unwrap_or_else(PoisonError::into_inner);
+        known.entry(self.path.clone()).or_insert_with(search_graph).clone()
     }
 }
 
@@ -192,7 +198,7 @@ impl Resource for Line {
         let (path, is_private) = (self.path.clone(), self.is_private);
         let mut wanted = self.wanted.clone();
         if wanted.has_pattern() {
-            wanted.other_blocks = self.other_blocks(cx);
+            wanted.blocks_in_file = self.blocks_in_file(cx);
         }
         edit::run(cx, move |cx| {
             let placing = Placing::new(&wanted, &path, cx);

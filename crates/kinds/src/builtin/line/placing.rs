@@ -3,14 +3,13 @@
 //! A new text replaces the one that the agent has written before, where it stands. A missing line
 //! returns to the place from which an undo has removed it, or goes above the next line of the site.
 
-use std::cell::LazyCell;
-use std::collections::HashSet;
 use std::ops::Range;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::plan::{Position, Refusal, Search, Splice, Wanted, spliced};
-use super::spans;
+use super::spans::{self, Digests};
 use super::undo::{Before, Lines, Place, is_addition};
 use crate::kind::fields::Reader;
 use crate::kind::file_edit::Edit;
@@ -29,6 +28,9 @@ pub(super) struct Placing<'a> {
     cx: &'a Context,
     /// Set if the agent has written a text for the resource.
     entry: Option<Entry>,
+    /// Stands for the present text of the resource in the ledger.
+    own_token: String,
+    digests: Arc<Digests>,
 }
 
 /// An earlier text of the resource that is still in the file.
@@ -39,13 +41,12 @@ struct EarlierText {
     is_surplus: bool,
 }
 
-impl Wanted {
-    /// Whether a token of the ledger stands for the present text.
-    fn has_token(&self, token: &str) -> bool {
-        let own = spans::span_token(&self.lines);
-        spans::as_spans(token).split(' ').all(|span| span == own)
-    }
+/// Whether a token of the ledger stands for the text with the token `own`.
+fn is_same_text(token: &str, own: &str) -> bool {
+    spans::as_spans(token).split(' ').all(|span| span == own)
+}
 
+impl Wanted {
     /// The entry of the resource in a file, if the agent has written a text for it.
     fn written_entry(&self, path: &Path, ledger: &Ledger) -> Option<Entry> {
         if !self.present || matches!(self.search, Search::Rewrite(..)) {
@@ -60,13 +61,19 @@ impl Wanted {
 pub(crate) fn has_earlier_text(path: &Path, fields: &Fields, ledger: &Ledger) -> bool {
     let wanted = super::fields::read(&mut Reader::new(fields));
     let entry = wanted.written_entry(path, ledger);
-    entry.is_some_and(|entry| entry.written.iter().any(|token| !wanted.has_token(token)))
+    let own = spans::span_token(&wanted.lines);
+    entry.is_some_and(|entry| entry.written.iter().any(|token| !is_same_text(token, &own)))
 }
 
 impl<'a> Placing<'a> {
     pub(super) fn new(wanted: &'a Wanted, path: &'a Path, cx: &'a Context) -> Self {
         let entry = cx.recorder.as_ref().and_then(|it| wanted.written_entry(path, &it.ledger));
-        Placing { wanted, path, cx, entry }
+        let own_token = spans::span_token(&wanted.lines);
+        Placing { wanted, path, cx, entry, own_token, digests: cx.cache.get() }
+    }
+
+    fn is_own(&self, token: &str) -> bool {
+        is_same_text(token, &self.own_token)
     }
 
     /// Like [`Wanted::plan`].
@@ -86,14 +93,16 @@ impl<'a> Placing<'a> {
 
         let Some(edit) = self.wanted.plan(old)? else { return Ok(None) };
         match self.place_for_addition(body) {
-            Some(at) => Wanted { position: Position::Line(at), ..self.wanted.clone() }.plan(old),
+            Some(offset) => {
+                Wanted { position: Position::Offset(offset), ..self.wanted.clone() }.plan(old)
+            }
             None => Ok(Some(edit)),
         }
     }
 
     /// Like [`Wanted::note`].
     pub(super) fn note(&self, notes: &mut ObjectNotes<'_>, old: &[u8], new: Option<&[u8]>) {
-        let own = || spans::span_token(&self.wanted.lines);
+        let own = || self.own_token.clone();
         match self.earlier_text(split_mark(old).1) {
             // The next run sees whether the write has succeeded.
             Some(EarlierText { is_surplus: true, .. }) => {}
@@ -110,8 +119,7 @@ impl<'a> Placing<'a> {
                     return;
                 };
                 let part = &entry.claim.aspect;
-                if new.is_none() && !entry.written.iter().any(|token| self.wanted.has_token(token))
-                {
+                if new.is_none() && !entry.written.iter().any(|token| self.is_own(token)) {
                     notes.set_original(part, Before::There);
                 }
                 notes.set_written(part, vec![own()]);
@@ -122,23 +130,22 @@ impl<'a> Placing<'a> {
     /// Whether no run has tried to write the present text, since the resource has got it.
     fn is_pending(&self) -> bool {
         let last = self.entry.as_ref().and_then(|entry| entry.written.last());
-        last.is_some_and(|token| !self.wanted.has_token(token))
+        last.is_some_and(|token| !self.is_own(token))
     }
 
     fn earlier_text(&self, body: &[u8]) -> Option<EarlierText> {
         let wanted = self.wanted;
-        let lines = LazyCell::new(|| lines::of(body));
-        let mut tokens =
-            self.entry.as_ref()?.written.iter().rev().filter(|it| !wanted.has_token(it));
+        let mut tokens = self.entry.as_ref()?.written.iter().rev().filter(|it| !self.is_own(it));
         let (token, places) =
-            tokens.find_map(|token| Some((token, spans::find(&lines, token)?)))?;
+            tokens.find_map(|token| Some((token, spans::find(body, token, &self.digests)?)))?;
         let old = places[0].clone();
+        let first_line = &body[lines::around(body, old.start)];
 
         // A pattern finds such a line by itself.
-        if matches!(&wanted.search, Search::Pattern(pattern) if pattern.matches(lines[old.start])) {
+        if matches!(&wanted.search, Search::Pattern(pattern) if pattern.matches(first_line)) {
             return None;
         }
-        let mut copies = wanted.occurrences(&lines);
+        let mut copies = wanted.occurrences(body);
         // A shorter text can be a part of the earlier one.
         copies.retain(|new| *new == old || new.start < old.start || new.end > old.end);
         if copies.iter().any(|new| new.start < old.end && old.start < new.end) {
@@ -152,7 +159,7 @@ impl<'a> Placing<'a> {
         let is_surplus =
             has_new_text && matches!(wanted.search, Search::Content) && !self.is_text_leaving();
         // After the replacement, another resource may have got the earlier text.
-        if (is_surplus || !self.is_pending()) && self.is_declared(lines[old.start]) {
+        if (is_surplus || !self.is_pending()) && self.is_declared(first_line) {
             return None;
         }
         Some(EarlierText { token: token.clone(), places, is_surplus })
@@ -165,7 +172,7 @@ impl<'a> Placing<'a> {
             other.claim.object == own.claim.object
                 && other.n != own.n
                 && other.is_open()
-                && other.written.last().is_some_and(|token| self.wanted.has_token(token))
+                && other.written.last().is_some_and(|token| self.is_own(token))
         };
         recorder.ledger.with(|all| all.values().any(is_leaving))
     }
@@ -177,7 +184,7 @@ impl<'a> Placing<'a> {
         self.cx.recorder.as_ref().is_some_and(|recorder| recorder.entry(&claim).is_some())
     }
 
-    /// How many lines belong above missing lines, if those do not go to the end of the file.
+    /// The offset at which missing lines belong, if they do not go to the end of the file.
     fn place_for_addition(&self, body: &[u8]) -> Option<usize> {
         let is_appended = self.wanted.present && matches!(self.wanted.position, Position::End);
         if !is_appended || self.cx.recorder.is_none() {
@@ -186,10 +193,8 @@ impl<'a> Placing<'a> {
         if let Some(Ok(Before::Vacated(Place { at, next }))) =
             self.entry.as_ref().map(Entry::before)
         {
-            let lines = lines::of(body);
-            let below =
-                (0..lines.len()).filter(|row| digest(line_end::without(lines[*row])) == next);
-            let place = below.min_by_key(|row| row.abs_diff(at)).unwrap_or(at);
+            let below = spans::nearest(body, &spans::as_spans(&next), at, &self.digests);
+            let place = below.map_or_else(|| lines::offset_of(body, at), |line| line.start);
             return Some(self.start_of_later_line(body).map_or(place, |later| later.min(place)));
         }
 
@@ -204,21 +209,16 @@ impl<'a> Placing<'a> {
         place
     }
 
-    /// The place of the next line of the site that the agent has appended to the file.
+    /// The offset of the next line of the site that the agent has appended to the file.
     fn start_of_later_line(&self, body: &[u8]) -> Option<usize> {
         let ledger = &self.cx.recorder.as_ref()?.ledger;
-        let lines = LazyCell::new(|| lines::of(body));
-        let digests = LazyCell::new(|| {
-            HashSet::<String>::from_iter(lines.iter().map(|line| digest(line_end::without(line))))
-        });
         let start_of = |id: &ResourceId, fields: &Fields| {
             let later = (id.kind() == super::KIND.name)
                 .then(|| super::fields::read(&mut Reader::new(fields)))?;
             let entry = later.written_entry(self.path, ledger).filter(is_addition)?;
             matches!(later.position, Position::End).then_some(())?;
-            let mut tokens =
-                entry.written.iter().rev().filter(|it| digests.contains(spans::first_digest(it)));
-            tokens.find_map(|token| Some(spans::find(&lines, token)?[0].start))
+            let mut tokens = entry.written.iter().rev();
+            tokens.find_map(|token| Some(spans::find(body, token, &self.digests)?[0].start))
         };
 
         let mut start = None;

@@ -7,6 +7,7 @@
 //! guessing where it ends could delete somebody else's lines.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use thiserror::Error;
 
@@ -27,8 +28,8 @@ pub(super) struct Wanted {
     pub(super) position: Position,
     /// Whether the first match of a pattern counts, and not the last.
     pub(super) first_match: bool,
-    /// The blocks of other resources in the same file. They would undo any edit inside them.
-    pub(super) other_blocks: Vec<Wanted>,
+    /// The blocks that resources keep in the same file. They would undo any edit inside them.
+    pub(super) blocks_in_file: Arc<[Wanted]>,
 }
 
 /// How a resource recognises its lines.
@@ -46,8 +47,8 @@ pub(super) enum Search {
 pub(super) enum Position {
     Start,
     End,
-    /// Below this many lines.
-    Line(usize),
+    /// Above the line that starts at this byte.
+    Offset(usize),
     After(LinePattern),
     Before(LinePattern),
 }
@@ -69,33 +70,33 @@ pub(super) enum Refusal {
 /// Some lines of the old file, and the lines that belong in their place. Both can be the same.
 #[derive(Debug)]
 pub(super) struct Splice {
+    /// A range of bytes.
     pub(super) old: Range<usize>,
     pub(super) new: Vec<Vec<u8>>,
 }
 
 impl Splice {
-    fn is_done(&self, lines: &[&[u8]]) -> bool {
-        lines[self.old.clone()].iter().map(|line| line_end::without(line)).eq(&self.new)
+    fn is_done(&self, body: &[u8]) -> bool {
+        lines::of(&body[self.old.clone()]).into_iter().map(line_end::without).eq(&self.new)
     }
 }
 
 /// The text with these splices, which go from top to bottom.
 pub(super) fn spliced(body: &[u8], splices: Vec<Splice>) -> Vec<u8> {
-    let lines = lines::of(body);
-    let usual_ending = line_end::of(body);
     let mut content = Vec::with_capacity(body.len());
     let mut copied = 0;
     for Splice { old, new } in splices {
-        content.extend(lines[copied..old.start].concat());
+        content.extend(&body[copied..old.start]);
         copied = old.end;
-        let replaced = lines[old].first().filter(|line| line.ends_with(b"\n"));
+        let replaced = body[old].split_inclusive(|byte| *byte == b'\n').next();
+        let ending = line_end::of(replaced.filter(|line| line.ends_with(b"\n")).unwrap_or(body));
         for line in new {
             content.extend(line_end::missing(&content));
             content.extend(line);
-            content.extend(replaced.map_or(usual_ending, |line| line_end::of(line)));
+            content.extend(ending);
         }
     }
-    content.extend(lines[copied..].concat());
+    content.extend(&body[copied..]);
     content
 }
 
@@ -113,9 +114,8 @@ impl Wanted {
         }
 
         let (mark, body) = split_mark(old);
-        let lines = lines::of(body);
-        let mut splices = self.splices(&lines)?;
-        splices.retain(|splice| !splice.is_done(&lines));
+        let mut splices = self.splices(body)?;
+        splices.retain(|splice| !splice.is_done(body));
         let Some(first) = splices.first() else { return Ok(None) };
         let step = self.step(first);
         let content = spliced(body, splices);
@@ -137,13 +137,13 @@ impl Wanted {
     }
 
     /// The places of the resource in a file, from top to bottom.
-    pub(super) fn splices(&self, lines: &[&[u8]]) -> Result<Vec<Splice>, Refusal> {
+    pub(super) fn splices(&self, body: &[u8]) -> Result<Vec<Splice>, Refusal> {
         if !self.present {
             let places = match &self.search {
-                Search::Content => self.occurrences(lines),
-                Search::Markers => self.blocks(lines)?,
+                Search::Content => self.occurrences(body),
+                Search::Markers => self.blocks(body)?,
                 Search::Pattern(pattern) | Search::Rewrite(pattern, _) => {
-                    matching(pattern, lines).map(|at| at..at + 1).collect()
+                    matching(pattern, body).collect()
                 }
             };
             return Ok(places.into_iter().map(|old| Splice { old, new: Vec::new() }).collect());
@@ -151,23 +151,23 @@ impl Wanted {
 
         let found = match &self.search {
             Search::Content => Vec::new(),
-            Search::Markers => self.blocks(lines)?.into_iter().map(|old| self.at(old)).collect(),
+            Search::Markers => self.blocks(body)?.into_iter().map(|old| self.at(old)).collect(),
             Search::Pattern(pattern) => {
-                self.replacements(lines, pattern, &LineTemplate::literal(&self.lines[0]))?
+                self.replacements(body, pattern, &LineTemplate::literal(&self.lines[0]))?
             }
             Search::Rewrite(pattern, template) => {
-                return self.replacements(lines, pattern, template);
+                return self.replacements(body, pattern, template);
             }
         };
         if !found.is_empty() {
             return Ok(found);
         }
 
-        if let Some(old) = self.occurrences(lines).pop() {
-            let new = lines[old.clone()].iter().map(|line| line_end::without(line).to_vec());
-            return Ok(vec![Splice { new: new.collect(), old }]);
+        if let Some(old) = self.occurrences(body).pop() {
+            let new = lines::of(&body[old.clone()]).into_iter().map(line_end::without);
+            return Ok(vec![Splice { new: new.map(<[u8]>::to_vec).collect(), old }]);
         }
-        let place = self.insertion_point(lines);
+        let place = self.insertion_point(body);
         Ok(vec![self.at(place..place)])
     }
 
@@ -178,23 +178,23 @@ impl Wanted {
     /// Replaces the match that counts. If its result no longer matches, the next match counts too.
     fn replacements(
         &self,
-        lines: &[&[u8]],
+        body: &[u8],
         pattern: &LinePattern,
         template: &LineTemplate,
     ) -> Result<Vec<Splice>, Refusal> {
         let mut splices = Vec::new();
-        let taken = self.taken_places(lines);
-        for at in self.matches_by_priority(pattern, lines) {
-            if taken.iter().any(|block| block.contains(&at)) {
+        let taken = self.taken_places(body);
+        for old in self.matches_by_priority(pattern, body) {
+            if taken.iter().any(|block| block.contains(&old.start)) {
                 continue;
             }
-            let Some(new) = pattern.rewrite(lines[at], template) else { continue };
+            let Some(new) = pattern.rewrite(&body[old.clone()], template) else { continue };
             let again = pattern.rewrite(&new, template);
             if again.as_ref().is_some_and(|again| *again != new) {
-                return Err(Refusal::Restless(at + 1));
+                return Err(Refusal::Restless(line_number(body, old.start)));
             }
 
-            splices.push(Splice { old: at..at + 1, new: vec![new] });
+            splices.push(Splice { old, new: vec![new] });
             if again.is_some() {
                 break;
             }
@@ -203,31 +203,32 @@ impl Wanted {
         Ok(splices)
     }
 
-    fn matches_by_priority(&self, pattern: &LinePattern, lines: &[&[u8]]) -> Vec<usize> {
-        let mut all = Vec::from_iter(matching(pattern, lines));
+    fn matches_by_priority(&self, pattern: &LinePattern, body: &[u8]) -> Vec<Range<usize>> {
+        let mut all = Vec::from_iter(matching(pattern, body));
         if !self.first_match {
             all.reverse();
         }
         all
     }
 
-    fn insertion_point(&self, lines: &[&[u8]]) -> usize {
+    fn insertion_point(&self, body: &[u8]) -> usize {
         let anchor = |pattern| {
-            let at = *self.matches_by_priority(pattern, lines).first()?;
-            let block = self.taken_places(lines).into_iter().find(|block| block.contains(&at));
-            Some(block.unwrap_or(at..at + 1))
+            let line = self.matches_by_priority(pattern, body).into_iter().next()?;
+            let mut blocks = self.taken_places(body).into_iter();
+            Some(blocks.find(|block| block.contains(&line.start)).unwrap_or(line))
         };
         match &self.position {
             Position::Start => 0,
-            Position::End => lines.len(),
-            Position::Line(at) => lines.len().min(*at),
-            Position::After(pattern) => anchor(pattern).map_or(lines.len(), |place| place.end),
-            Position::Before(pattern) => anchor(pattern).map_or(lines.len(), |place| place.start),
+            Position::End => body.len(),
+            Position::Offset(offset) => *offset,
+            Position::After(pattern) => anchor(pattern).map_or(body.len(), |place| place.end),
+            Position::Before(pattern) => anchor(pattern).map_or(body.len(), |place| place.start),
         }
     }
 
-    fn taken_places(&self, lines: &[&[u8]]) -> Vec<Range<usize>> {
-        self.other_blocks.iter().flat_map(|block| block.blocks(lines).unwrap_or_default()).collect()
+    fn taken_places(&self, body: &[u8]) -> Vec<Range<usize>> {
+        let blocks = self.blocks_in_file.iter();
+        blocks.flat_map(|block| block.blocks(body).unwrap_or_default()).collect()
     }
 
     /// Whether a pattern could lead the resource into the block of another.
@@ -236,29 +237,30 @@ impl Wanted {
             || matches!(self.position, Position::After(_) | Position::Before(_))
     }
 
-    fn is_same(&self, line: &[u8], own: &str) -> bool {
-        let line = line_end::without(line);
-        if self.trim {
-            line.trim_ascii() == own.as_bytes().trim_ascii()
-        } else {
-            line == own.as_bytes()
-        }
+    /// The part of a line that counts in a comparison.
+    fn compared<'l>(&self, line: &'l [u8]) -> &'l [u8] {
+        if self.trim { line.trim_ascii() } else { line_end::without(line) }
     }
 
-    fn starts_with(&self, lines: &[&[u8]], own: &[String]) -> bool {
-        lines.len() >= own.len() && lines.iter().zip(own).all(|(line, own)| self.is_same(line, own))
+    /// The place of these lines, if the file has them from the offset `start` on.
+    fn place_of(&self, own: &[String], body: &[u8], start: usize) -> Option<Range<usize>> {
+        let mut end = start;
+        for own_line in own {
+            let line = lines::following(body, end, 1)?;
+            end = line.end;
+            if self.compared(&body[line]) != self.compared(own_line.as_bytes()) {
+                return None;
+            }
+        }
+        Some(start..end)
     }
 
     /// The places at which the file has all lines of the resource in a row.
-    pub(super) fn occurrences(&self, lines: &[&[u8]]) -> Vec<Range<usize>> {
-        let mut found = Vec::new();
-        let mut at = 0;
-        while at < lines.len() {
-            if self.starts_with(&lines[at..], &self.lines) {
-                found.push(at..at + self.lines.len());
-                at += self.lines.len();
-            } else {
-                at += 1;
+    pub(super) fn occurrences(&self, body: &[u8]) -> Vec<Range<usize>> {
+        let mut found: Vec<Range<usize>> = Vec::new();
+        for line in lines::containing(body, self.compared(self.lines[0].as_bytes())) {
+            if found.last().is_none_or(|previous| previous.end <= line.start) {
+                found.extend(self.place_of(&self.lines, body, line.start));
             }
         }
         found
@@ -266,35 +268,50 @@ impl Wanted {
 
     /// The places between the markers. With only one marker, nobody knows where the block ends,
     /// unless the rest of it is intact.
-    fn blocks(&self, lines: &[&[u8]]) -> Result<Vec<Range<usize>>, Refusal> {
+    fn blocks(&self, body: &[u8]) -> Result<Vec<Range<usize>>, Refusal> {
         let last = self.lines.len() - 1;
-        let is_marker = |at: usize, own: usize| {
-            lines[at].trim_ascii() == self.lines[own].as_bytes().trim_ascii()
-        };
-        let mut markers =
-            (0..lines.len()).filter(|at| is_marker(*at, 0) || is_marker(*at, last)).peekable();
+        let [begin, end] = [0, last].map(|own| self.lines[own].as_bytes().trim_ascii());
+        let is_marker =
+            |line: &Range<usize>, marker: &[u8]| body[line.clone()].trim_ascii() == marker;
+        let mut markers: Vec<Range<usize>> = Vec::new();
+        for marker in [begin, end] {
+            markers.extend(lines::containing(body, marker).filter(|line| is_marker(line, marker)));
+        }
+        markers.sort_by_key(|line| line.start);
+        let mut markers = markers.into_iter().peekable();
 
         let mut blocks = Vec::new();
-        while let Some(at) = markers.next() {
-            let is_begin = is_marker(at, 0);
-            if let Some(end) = markers.next_if(|next| is_begin && is_marker(*next, last)) {
-                blocks.push(at..end + 1);
+        while let Some(marker) = markers.next() {
+            let is_begin = is_marker(&marker, begin);
+            if let Some(partner) = markers.next_if(|next| is_begin && is_marker(next, end)) {
+                blocks.push(marker.start..partner.end);
                 continue;
             }
 
-            let start = if is_begin { at } else { (at + 1).saturating_sub(last) };
-            let rest = if is_begin { &self.lines[..last] } else { &self.lines[1..] };
-            if last == 1 || !self.starts_with(&lines[start..], rest) {
-                return Err(Refusal::LoneMarker(at + 1));
+            let intact_rest = if is_begin {
+                self.place_of(&self.lines[..last], body, marker.start)
+            } else {
+                let go_up = |start: usize, _| lines::around(body, start.saturating_sub(1)).start;
+                self.place_of(&self.lines[1..], body, (1..last).fold(marker.start, go_up))
+            };
+            match intact_rest {
+                Some(block) if last > 1 => blocks.push(block),
+                _ => return Err(Refusal::LoneMarker(line_number(body, marker.start))),
             }
-            blocks.push(start..start + last);
         }
         Ok(blocks)
     }
 }
 
-fn matching(pattern: &LinePattern, lines: &[&[u8]]) -> impl Iterator<Item = usize> {
-    (0..lines.len()).filter(|at| pattern.matches(lines[*at]))
+/// The places of the lines that match a pattern.
+fn matching(pattern: &LinePattern, body: &[u8]) -> impl Iterator<Item = Range<usize>> {
+    let candidates = lines::containing(body, pattern.required_text());
+    candidates.filter(|line| pattern.matches(&body[line.clone()]))
+}
+
+/// The number of the line that starts at `offset`, for a message.
+fn line_number(body: &[u8], offset: usize) -> usize {
+    lines::count(&body[..offset]) + 1
 }
 
 #[cfg(test)]

@@ -8,9 +8,12 @@ use serde::{Deserialize, Serialize};
 
 use super::plan::Splice;
 use crate::ledger::digest;
-use crate::shared::lines;
+use crate::shared::lines::{self, ByText, LineIndex};
 use quorate_machine::bytes::Bytes;
 use quorate_machine::line_end;
+
+/// Finds a line by its digest.
+pub(super) type Digests = LineIndex<ByText>;
 
 /// What a file had in the place of some lines of a resource.
 #[derive(Debug, Serialize, Deserialize)]
@@ -25,8 +28,9 @@ impl Original {
     /// Stands for lines that have replaced nothing.
     pub(super) const NOTHING: Original = Original { at: 0, text: Bytes(Vec::new()) };
 
-    pub(super) fn of(splice: &Splice, lines: &[&[u8]]) -> Self {
-        Original { at: splice.old.start, text: Bytes(lines[splice.old.clone()].concat()) }
+    pub(super) fn of(splice: &Splice, body: &[u8]) -> Self {
+        let at = lines::count(&body[..splice.old.start]);
+        Original { at, text: Bytes(body[splice.old.clone()].to_vec()) }
     }
 }
 
@@ -38,8 +42,8 @@ pub(super) fn span_token(lines: &[impl AsRef<[u8]>]) -> String {
 }
 
 /// Identifies several spans of lines.
-pub(super) fn token<'l, L: AsRef<[u8]> + 'l>(spans: impl Iterator<Item = &'l [L]>) -> String {
-    Vec::from_iter(spans.map(span_token)).join(" ")
+pub(super) fn token<L: AsRef<[u8]>>(spans: impl Iterator<Item = impl AsRef<[L]>>) -> String {
+    Vec::from_iter(spans.map(|span| span_token(span.as_ref()))).join(" ")
 }
 
 /// The token in the form of spans. That of a single line may be only its digest.
@@ -47,43 +51,80 @@ pub(super) fn as_spans(token: &str) -> String {
     if token.contains(':') { token.to_owned() } else { format!("1:{token}:{token}") }
 }
 
-/// The digest of the first line of a token.
-pub(super) fn first_digest(token: &str) -> &str {
-    token.split(':').nth(1).unwrap_or(token)
+/// The places of one span from the offset `start` on, from top to bottom.
+fn places_of(
+    span: &str,
+    text: &[u8],
+    start: usize,
+    digests: &Digests,
+) -> impl Iterator<Item = Range<usize>> {
+    let mut parts = span.split(':');
+    let count = parts.next().and_then(|count| count.parse::<usize>().ok());
+    let first_lines = digests.find_from(parts.next().unwrap_or_default(), text, start);
+    first_lines
+        .filter_map(move |first| lines::following(text, first.start, count?))
+        .filter(move |place| span_token(&lines::of(&text[place.clone()])) == span)
 }
 
 /// The last places of the spans of a token, from top to bottom. `None` if one is missing.
-pub(super) fn find(lines: &[&[u8]], token: &str) -> Option<Vec<Range<usize>>> {
+pub(super) fn find(text: &[u8], token: &str, digests: &Digests) -> Option<Vec<Range<usize>>> {
+    let spans = as_spans(token);
     let mut places = Vec::new();
-    let mut end = lines.len();
-    for span in as_spans(token).rsplit(' ') {
-        let count: usize = span.split(':').next()?.parse().ok().filter(|count| *count > 0)?;
-        let start = lines[..end].windows(count).rposition(|found| {
-            digest(line_end::without(found[0])) == first_digest(span) && span_token(found) == span
-        })?;
-        places.insert(0, start..start + count);
-        end = start;
+    let mut end = text.len();
+    // A pattern may have given thousands of lines the same text. One search finds them all.
+    for equal_spans in Vec::from_iter(spans.rsplit(' ')).chunk_by(|one, other| one == other) {
+        let candidates = Vec::from_iter(places_of(equal_spans[0], text, 0, digests));
+        let mut from_bottom = candidates.into_iter().rev();
+        for _ in equal_spans {
+            let place = from_bottom.find(|place| place.end <= end)?;
+            end = place.start;
+            places.push(place);
+        }
     }
+    places.reverse();
     Some(places)
 }
 
-/// The text with the originals in the place of the spans of `token`. `None` if one is missing.
-pub(super) fn put_back(text: &[u8], originals: &[Original], token: &str) -> Option<Vec<u8>> {
-    let mut lines = lines::of(text);
-    for (original, span) in originals.iter().zip(token.split(' ')) {
-        let (count, digests) = span.split_once(':')?;
-        let count: usize = count.parse().ok().filter(|count| *count > 0)?;
-        let is_span = |start: &usize| {
-            let Some(found) = lines.get(*start..start.saturating_add(count)) else { return false };
-            digests.starts_with(&digest(line_end::without(found[0]))) && span_token(found) == span
-        };
-
-        let at = original.at.min(lines.len());
-        let nearest = (0..=lines.len()).flat_map(|far| [Some(at + far), at.checked_sub(far)]);
-        let start = nearest.flatten().find(is_span)?;
-        lines.splice(start..start + count, lines::of(&original.text.0));
+/// The place of a span that is nearest to its earlier place, which had `at` lines above it.
+pub(super) fn nearest(
+    text: &[u8],
+    span: &str,
+    at: usize,
+    digests: &Digests,
+) -> Option<Range<usize>> {
+    let offset = lines::offset_of(text, at);
+    let below = places_of(span, text, offset, digests).next();
+    if below.as_ref().is_some_and(|place| place.start == offset) {
+        return below;
     }
-    Some(lines::joined(lines))
+
+    let above = places_of(span, text, 0, digests).take_while(|place| place.start < offset).last();
+    let distance = |place: &Range<usize>| {
+        lines::count(&text[place.start.min(offset)..place.start.max(offset)])
+    };
+    below.into_iter().chain(above).min_by_key(distance)
+}
+
+/// The text with the originals in the place of the spans of `token`. `None` if one is missing.
+pub(super) fn put_back(
+    text: &[u8],
+    originals: &[Original],
+    token: &str,
+    digests: &Digests,
+) -> Option<Vec<u8>> {
+    let mut text = text.to_vec();
+    for (original, span) in originals.iter().zip(token.split(' ')) {
+        let place = nearest(&text, span, original.at, digests)?;
+        let below = text.split_off(place.end);
+        text.truncate(place.start);
+        text.extend(&original.text.0);
+        // Only the last line may stay without an ending.
+        if !below.is_empty() {
+            text.extend(line_end::missing(&text));
+        }
+        text.extend(below);
+    }
+    Some(text)
 }
 
 /// Whether the text has all originals, so that nothing is left to undo.
@@ -92,6 +133,7 @@ pub(super) fn has_originals(text: &[u8], originals: &[Original]) -> bool {
 }
 
 /// Whether the text still has the first line of a span, such as the marker of a block.
-pub(super) fn has_start(text: &[u8], token: &str) -> bool {
-    lines::of(text).into_iter().any(|line| token.contains(&digest(line_end::without(line))))
+pub(super) fn has_start(text: &[u8], token: &str, digests: &Digests) -> bool {
+    let mut first_digests = token.split(' ').filter_map(|span| span.split(':').nth(1));
+    first_digests.any(|first| digests.has(first, text))
 }

@@ -6,18 +6,18 @@ use std::path::Path;
 use async_trait::async_trait;
 
 use super::plan::{Search, Wanted};
-use super::spans::{self, Original};
+use super::spans::{self, Digests, Original};
 use crate::builtin::edit_undo;
 use crate::kind::fields::{Reader, text};
 use crate::kind::{
-    PUT_BACK, Passage, Profile, REMOVE, Reverted, TextUndo, Undo, UndoEffect, UndoJob, VALIDATE,
-    removes,
+    EditCache, PUT_BACK, Passage, Profile, REMOVE, Reverted, TextUndo, Undo, UndoEffect, UndoJob,
+    VALIDATE, removes,
 };
 use crate::ledger::{Claim, Entry, ObjectNotes, Part, digest};
 use crate::risk::Risk;
 use crate::shared::access::rules;
 use crate::shared::access::rules::{may_restore_rules, profile_of_edit};
-use crate::shared::lines::{self, Removed, split_mark};
+use crate::shared::lines::{self, ByTrimmedText, LineIndex, Removed, split_mark};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 use quorate_machine::line_end;
@@ -97,17 +97,17 @@ impl Wanted {
     }
 
     fn note_spans(&self, notes: &mut ObjectNotes<'_>, old: &[u8], has_change: bool) {
-        let lines = lines::of(old);
-        let splices = self.splices(&lines).unwrap_or_default();
+        let splices = self.splices(old).unwrap_or_default();
         if splices.is_empty() {
             return;
         }
 
         let part = self.part();
-        let originals = splices.iter().map(|splice| Original::of(splice, &lines)).collect();
+        let originals = splices.iter().map(|splice| Original::of(splice, old)).collect();
         notes.record_original("line", &part, Before::Replaced(originals));
         if has_change {
-            let now = spans::token(splices.iter().map(|splice| &lines[splice.old.clone()]));
+            let now =
+                spans::token(splices.iter().map(|splice| lines::of(&old[splice.old.clone()])));
             let new = spans::token(splices.iter().map(|splice| &splice.new[..]));
             notes.record_write(&part, Some(&now), &new);
         }
@@ -173,12 +173,18 @@ fn undo_line(job: &UndoJob) -> Result<UndoEffect, String> {
     edit_undo::undo(job, |old| {
         if !matches!(entry.before()?, Before::There) {
             note_place(job, old);
-            return revert(entry, old);
+            return revert(job, old);
         }
-        let is_ours = |line: &&[u8]| entry.claim.aspect == Part::Line(digest(line.trim_ascii()));
-        let line = lines::of(old).into_iter().find(is_ours).unwrap_or_default();
+        let line = similar_line(old, entry, &job.cx.cache).unwrap_or_default();
         Ok(Err(rules::effect_of_staying(Path::new(&entry.claim.object), line, job)))
     })
+}
+
+/// The first line that equals that of the entry, apart from the white space around it.
+fn similar_line<'t>(text: &'t [u8], entry: &Entry, cache: &EditCache) -> Option<&'t [u8]> {
+    let Part::Line(name) = &entry.claim.aspect else { return None };
+    let place = cache.get::<LineIndex<ByTrimmedText>>().find(name, text).next()?;
+    Some(&text[place])
 }
 
 /// Remembers where added lines stand, so that a rollback returns them there.
@@ -189,45 +195,45 @@ fn note_place(job: &UndoJob, text: &[u8]) {
     }
     // The lines return from the top down, so the earlier undos of a group must not shift this one.
     let on_disk = job.cx.edits.as_ref().and_then(|group| group.content_on_disk());
-    let lines = lines::of(split_mark(on_disk.unwrap_or(text)).1);
-    let found = entry.written.iter().rev().find_map(|token| spans::find(&lines, token)?.pop());
-    if let Some(place) = found
-        && let Some(next) = lines.get(place.end)
+    let body = split_mark(on_disk.unwrap_or(text)).1;
+    let digests = job.cx.cache.get::<Digests>();
+    let mut tokens = entry.written.iter().rev();
+    if let Some(place) = tokens.find_map(|token| spans::find(body, token, &digests)?.pop())
+        && let Some(next) = lines::following(body, place.end, 1)
     {
         job.amend(Before::Vacated(Place {
-            at: place.start,
-            next: digest(line_end::without(next)),
+            at: lines::count(&body[..place.start]),
+            next: digest(line_end::without(&body[next])),
         }));
     }
 }
 
-fn revert(entry: &Entry, text: &[u8]) -> Result<Reverted, String> {
+fn revert(job: &UndoJob, text: &[u8]) -> Result<Reverted, String> {
     let (mark, body) = split_mark(text);
-    Ok(undone(body, &entry.before()?, entry).map(|(new, verb)| ([mark, &new].concat(), verb)))
+    let reverted = undone(body, &job.entry.before()?, &job.entry, &job.cx.cache);
+    Ok(reverted.map(|(new, verb)| ([mark, &new].concat(), verb)))
 }
 
 /// The content without the edit, or the effect of an undo that changes nothing.
-fn undone(old: &[u8], before: &Before, entry: &Entry) -> Reverted {
-    let lines = lines::of(old);
-    let is_ours = |line: &&[u8]| entry.written.contains(&digest(line_end::without(line)));
-    let is_similar = |line: &&[u8]| entry.claim.aspect == Part::Line(digest(line.trim_ascii()));
+fn undone(old: &[u8], before: &Before, entry: &Entry, cache: &EditCache) -> Reverted {
+    let digests = cache.get::<Digests>();
     let written = Vec::from_iter(entry.written.iter().map(|token| spans::as_spans(token)));
     match before {
         // The agent has added its lines once. A second copy comes from others.
         Before::Missing | Before::Vacated(_) => {
-            match with_originals(old, &[Original::NOTHING], &written) {
-                Err(UndoEffect::Nothing) if lines.iter().any(is_similar) => {
+            match with_originals(old, &[Original::NOTHING], &written, &digests) {
+                Err(UndoEffect::Nothing) if similar_line(old, entry, cache).is_some() => {
                     Err(UndoEffect::changed_by_others())
                 }
                 result => result,
             }
         }
-        Before::Removed(removed) if !lines.iter().any(is_ours) => {
+        Before::Removed(removed) if !entry.written.iter().any(|line| digests.has(line, old)) => {
             Ok((lines::put_back(old, removed), PUT_BACK))
         }
-        Before::Replaced(originals) => with_originals(old, originals, &written),
+        Before::Replaced(originals) => with_originals(old, originals, &written, &digests),
         Before::Cut(removed) => {
-            let present = BTreeSet::from_iter(lines.into_iter().map(line_end::without));
+            let present = BTreeSet::from_iter(lines::of(old).into_iter().map(line_end::without));
             if removed.iter().all(|line| present.contains(line_end::without(&line.text.0))) {
                 return Err(UndoEffect::Nothing);
             }
@@ -237,16 +243,21 @@ fn undone(old: &[u8], before: &Before, entry: &Entry) -> Reverted {
     }
 }
 
-fn with_originals(old: &[u8], originals: &[Original], written: &[String]) -> Reverted {
+fn with_originals(
+    old: &[u8],
+    originals: &[Original],
+    written: &[String],
+    digests: &Digests,
+) -> Reverted {
     let was_added = originals.iter().all(|original| original.text.0.is_empty());
-    if let Some(new) = written.iter().rev().find_map(|token| spans::put_back(old, originals, token))
-    {
+    let mut tokens = written.iter().rev();
+    if let Some(new) = tokens.find_map(|token| spans::put_back(old, originals, token, digests)) {
         let verb = if was_added { REMOVE } else { PUT_BACK };
         return if new == old { Err(UndoEffect::Nothing) } else { Ok((new, verb)) };
     }
 
     let is_as_before = if was_added {
-        !written.iter().any(|token| spans::has_start(old, token))
+        !written.iter().any(|token| spans::has_start(old, token, digests))
     } else {
         written.is_empty() || spans::has_originals(old, originals)
     };
@@ -270,7 +281,7 @@ mod tests {
     fn stored_entries_of_patterns_are_undone() {
         let restored = include_str!("stored-1.jsonl").lines().map(|line| {
             let entry: Entry = serde_json::from_str(line).unwrap();
-            undone(b"a=2\n", &entry.before().unwrap(), &entry).unwrap().0
+            undone(b"a=2\n", &entry.before().unwrap(), &entry, &EditCache::default()).unwrap().0
         });
         assert_eq!(Vec::from_iter(restored), [&b"a=1\n"[..], b"a=1\na=2\n"]);
     }

@@ -231,7 +231,7 @@ pub(super) struct Setting {
     dialect: Option<&'static Dialect>,
     /// Whether the value is private.
     is_private: bool,
-    /// Each run has its own, or that of its group.
+    /// A run takes this from its context.
     parses: Arc<ParseCache>,
 }
 
@@ -355,8 +355,7 @@ impl Resource for Setting {
     }
 
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
-        let parses = cx.edits.as_ref().map(|group| group.cache()).unwrap_or_default();
-        let setting = Setting { parses, ..self.clone() };
+        let setting = Setting { parses: cx.cache.get(), ..self.clone() };
         edit::run(cx, move |cx| {
             let around = disk::Disk { cx, own: &setting.path };
             let plan = |old: &[u8]| setting.plan(old, &around);

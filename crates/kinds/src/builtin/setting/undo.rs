@@ -175,7 +175,7 @@ impl Setting {
         if matches!(self.address, Address::Json { .. }) {
             return Ok(without);
         }
-        let tail = lines::of(&text[value.end..]).first().copied().unwrap_or_default();
+        let tail = &text[value.end..lines::around(text, value.end).end];
         if !matches!(tail.trim_ascii(), b"" | b";") {
             return Err(UndoEffect::kept("others have added text to its line"));
         }
@@ -275,7 +275,7 @@ impl Undo for Settings {
                     Ok(UndoEffect::Nothing)
                 };
             }
-            edit_undo::undo(job, |text| revert(&job.entry, text))
+            edit_undo::undo(job, |text| revert(job, text))
         })
         .await
     }
@@ -285,9 +285,11 @@ impl Undo for Settings {
     }
 }
 
-fn revert(entry: &Entry, text: &[u8]) -> Result<Reverted, String> {
+fn revert(job: &UndoJob, text: &[u8]) -> Result<Reverted, String> {
+    let entry = &job.entry;
     let before: Before = entry.before()?;
     let dialect = ini::DIALECTS.iter().find(|it| before.dialect.as_deref() == Some(it.name));
     let setting = Setting::at(Path::new(&entry.claim.object), before.address.clone(), dialect);
+    let setting = Setting { parses: job.cx.cache.get(), ..setting };
     Ok(setting.put_back(text, &before, &entry.written))
 }

@@ -1,12 +1,13 @@
 //! Reads and edits the lines of an `authorized_keys` file, as sshd(8) describes them.
 
+use std::ops::Range;
+
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
-use memchr::memmem::Finder;
 use sha2::{Digest, Sha256};
 
 use crate::kind::file_edit::Edit;
-use crate::shared::lines;
+use crate::shared::lines::{LineIndex, Naming};
 use quorate_machine::line_end;
 
 /// The parts of one line.
@@ -86,65 +87,82 @@ pub(crate) fn fingerprint(key: &str) -> String {
     format!("SHA256:{}", STANDARD_NO_PAD.encode(digest))
 }
 
-/// Finds the lines that may have the key of `line`, or all lines without one. A key has only one
-/// spelling in base64, so the other lines need no fingerprint.
-pub(crate) fn finder(line: Option<&str>) -> Finder<'_> {
-    Finder::new(line.and_then(KeyLine::parse).map_or("", |line| line.key))
+/// Names a line by the fingerprint of its key. A key has only one spelling in base64.
+#[derive(Default)]
+pub(crate) struct ByFingerprint;
+
+impl Naming for ByFingerprint {
+    fn part(line: &[u8]) -> Option<Vec<u8>> {
+        Some(KeyLine::parse(&String::from_utf8_lossy(line))?.key.into())
+    }
+
+    fn name(key: &[u8]) -> String {
+        fingerprint(&String::from_utf8_lossy(key))
+    }
+}
+
+/// Finds the lines that have the key with a given fingerprint.
+pub(crate) type KeyIndex = LineIndex<ByFingerprint>;
+
+/// A line with single spaces between its parts. `None` if it has no key.
+pub(crate) fn normalized(line: &[u8]) -> Option<String> {
+    Some(KeyLine::parse(&String::from_utf8_lossy(line))?.text())
 }
 
 /// Like [`plan`], but the `wanted` line replaces the keys with the `earlier` fingerprints.
-pub(crate) fn plan_in_place(old: &[u8], key: &str, wanted: &str, earlier: &[&str]) -> Option<Edit> {
-    if earlier.is_empty() {
-        return plan(old, key, Some(wanted));
+pub(crate) fn plan_in_place(
+    old: &[u8],
+    key: &str,
+    wanted: &str,
+    earlier: &[&str],
+    index: &KeyIndex,
+) -> Option<Edit> {
+    let mut places = Vec::from_iter(earlier.iter().flat_map(|earlier| index.find(earlier, old)));
+    if places.is_empty() {
+        return plan(old, key, Some(wanted), index);
     }
-    let fingerprint_of =
-        |line: &[u8]| KeyLine::parse(&String::from_utf8_lossy(line)).map(|it| fingerprint(it.key));
-    let lines = Vec::from_iter(lines::of(old).into_iter().map(|line| (line, fingerprint_of(line))));
+    places.sort_by_key(|place| place.start);
 
-    let mut is_missing = lines.iter().all(|(_, found)| found.as_deref() != Some(key));
-    let mut content = Vec::with_capacity(old.len());
-    for (line, found) in lines {
-        if !found.is_some_and(|found| earlier.contains(&found.as_str())) {
-            content.extend(line);
-        } else if std::mem::take(&mut is_missing) {
-            content.extend([wanted.as_bytes(), line_end::of(old)].concat());
-        }
-    }
-    if content == old {
-        return plan(old, key, Some(wanted));
-    }
-    let content = plan(&content, key, Some(wanted)).map_or(content, |edit| edit.content);
+    let line = if index.has(key, old) { Vec::new() } else { with_ending(wanted, old) };
+    let content = replace_lines(old, &places, &line);
+    let content = plan(&content, key, Some(wanted), index).map_or(content, |edit| edit.content);
     Some(Edit { content, step: "key replaced" })
 }
 
 /// Plans a file in which `wanted` is the only line whose key has the fingerprint `key`. Without
 /// `wanted`, none stays.
-pub(crate) fn plan(old: &[u8], key: &str, wanted: Option<&str>) -> Option<Edit> {
-    let mut content = Vec::with_capacity(old.len());
-    let mut missing = wanted;
-    let finder = finder(wanted);
-    for line in lines::of(old) {
-        if finder.find(line).is_none() {
-            content.extend(line);
-            continue;
+pub(crate) fn plan(old: &[u8], key: &str, wanted: Option<&str>, index: &KeyIndex) -> Option<Edit> {
+    let places = Vec::from_iter(index.find(key, old));
+    let (content, step) = match (places.first(), wanted) {
+        (None, None) => return None,
+        (None, Some(wanted)) => {
+            ([old, line_end::missing(old), &with_ending(wanted, old)].concat(), "key added")
         }
-        let text = String::from_utf8_lossy(line);
-        match KeyLine::parse(&text).filter(|found| fingerprint(found.key) == key) {
-            None => content.extend(line),
-            Some(found) => match missing.take() {
-                Some(wanted) if found.text() == wanted => content.extend(line),
-                Some(wanted) => content.extend([wanted.as_bytes(), line_end::of(old)].concat()),
-                None => {}
-            },
+        (Some(_), None) => (replace_lines(old, &places, b""), "key removed"),
+        (Some(first), Some(wanted)) => {
+            let present = &old[first.clone()];
+            let is_right = normalized(present).as_deref() == Some(wanted);
+            let line = if is_right { present.to_vec() } else { with_ending(wanted, old) };
+            (replace_lines(old, &places, &line), "key updated")
         }
-    }
-    let step = match (missing, wanted) {
-        (Some(line), _) => {
-            content.extend([line_end::missing(old), line.as_bytes(), line_end::of(old)].concat());
-            "key added"
-        }
-        (None, Some(_)) => "key updated",
-        (None, None) => "key removed",
     };
     (content != old).then_some(Edit { content, step })
+}
+
+/// The line with the ending that the file uses.
+fn with_ending(line: &str, file: &[u8]) -> Vec<u8> {
+    [line.as_bytes(), line_end::of(file)].concat()
+}
+
+/// Puts `line` in the first of these places, and removes the lines in the others.
+fn replace_lines(old: &[u8], places: &[Range<usize>], mut line: &[u8]) -> Vec<u8> {
+    let mut content = Vec::with_capacity(old.len() + line.len());
+    let mut copied = 0;
+    for place in places {
+        content.extend(&old[copied..place.start]);
+        content.extend(std::mem::take(&mut line));
+        copied = place.end;
+    }
+    content.extend(&old[copied..]);
+    content
 }

@@ -182,13 +182,11 @@ fn needs_copy(old: &[u8], new: &[u8], cx: &Context) -> bool {
         return false;
     }
 
-    if old.ends_with(b"\n") && new.starts_with(old) {
-        return false;
-    }
-
     // The old lines must all still be there, in their order.
-    let mut remaining = lines::of(new).into_iter().map(line_end::without);
-    !lines::of(old).into_iter().all(|line| remaining.any(|it| it == line_end::without(line)))
+    let changed = lines::difference(old, new);
+    let mut remaining = lines::of(&new[changed.new]).into_iter().map(line_end::without);
+    let is_kept = |line| remaining.any(|kept| kept == line_end::without(line));
+    !lines::of(&old[changed.old]).into_iter().all(is_kept)
 }
 
 /// The real path of the existing file behind a link. Fails if another user controls a link.

@@ -69,8 +69,8 @@ fn pattern_keeps_out_of_the_block_of_another_resource() {
         ("content:x;insertafter:a", "BEGIN\na\nEND\nx\nz\n"),
         ("content:a2;regexp:^a", "BEGIN\na\nEND\nz\na2\n"),
     ] {
-        let other_blocks = vec![wanted("marker:{mark};content:a").unwrap()];
-        let line = Wanted { other_blocks, ..wanted(declaration).unwrap() };
+        let blocks_in_file = [wanted("marker:{mark};content:a").unwrap()].into();
+        let line = Wanted { blocks_in_file, ..wanted(declaration).unwrap() };
         let edit = line.plan(b"BEGIN\na\nEND\nz\n").unwrap().unwrap();
         assert_eq!(String::from_utf8(edit.content).unwrap(), new, "{declaration}");
     }
@@ -115,12 +115,12 @@ fn random_edits_come_to_rest_and_can_be_undone() {
         let Ok(Some(edit)) = wanted.plan(old.as_bytes()) else { continue };
         assert_eq!(wanted.plan(&edit.content), Ok(None), "seed {seed}");
 
-        let lines = lines::of(old.as_bytes());
-        let splices = wanted.splices(&lines).unwrap();
-        let originals = Vec::from_iter(splices.iter().map(|splice| Original::of(splice, &lines)));
+        let old = old.as_bytes();
+        let splices = wanted.splices(old).unwrap();
+        let originals = Vec::from_iter(splices.iter().map(|splice| Original::of(splice, old)));
         let token = spans::token(splices.iter().map(|splice| &splice.new[..]));
-        let undone = spans::put_back(&edit.content, &originals, &token);
-        assert_eq!(undone.as_deref(), Some(old.as_bytes()), "seed {seed}");
+        let undone = spans::put_back(&edit.content, &originals, &token, &Default::default());
+        assert_eq!(undone.as_deref(), Some(old), "seed {seed}");
         edits += 1;
     }
     assert!(edits > 300, "{edits}");
