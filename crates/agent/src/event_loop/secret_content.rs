@@ -26,6 +26,8 @@ impl Agent {
 
     /// Forgets the replaced content of the files that may hold a secret, so that it gets no copy.
     pub(super) fn forget_secret_content(&mut self, ended: &mut [RunEnd]) {
+        // The edits of a group all name the same old content, which is searched only once.
+        let mut searched: Option<(Replaced, bool)> = None;
         for run in ended {
             let has_written = matches!(run.result, Ok(Outcome::Changed(_)));
             // A later `file` must keep no copy of what Puppet has written.
@@ -44,7 +46,11 @@ impl Agent {
             }
             if is_edit(&run.vertex.resource) {
                 for file in &mut run.replaced {
-                    if self.may_share_file_with_secret(file) {
+                    searched.take_if(|(earlier, _)| *earlier != *file);
+                    let (_, may_have_secret) = searched.get_or_insert_with(|| {
+                        (file.clone(), self.may_share_file_with_secret(file))
+                    });
+                    if *may_have_secret || mark_of(&self.state_dir, &file.path).exists() {
                         file.content = Vec::new();
                     }
                 }
@@ -70,15 +76,14 @@ impl Agent {
         }
     }
 
-    /// Whether any resource has put a secret into a file that a `line` or a `setting` has edited.
+    /// Whether a file that a `line` or a `setting` has edited contains a secret, or may get one.
     fn may_share_file_with_secret(&mut self, file: &Replaced) -> bool {
         let graph = self.executor.running.graph.clone();
         let mut writers = graph
             .vertices
             .values()
             .filter(|vertex| vertex.resource.hints().path.is_some_and(|path| path == file.path));
-        mark_of(&self.state_dir, &file.path).exists()
-            || secrets::has_certain_secret(&String::from_utf8_lossy(&file.content))
+        secrets::has_certain_secret(&String::from_utf8_lossy(&file.content))
             || writers.any(|vertex| self.may_hold_secret(&vertex.id))
     }
 

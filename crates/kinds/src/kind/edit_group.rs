@@ -153,6 +153,7 @@ mod tests {
     use crate::kind::test_run::{build, context};
     use crate::kind::{Context, EditCache};
     use crate::ledger::{Entries, Ledger, Owner, Recorder};
+    use quorate_base::ident::ResourceId;
 
     type Declaration = (&'static str, &'static [(&'static str, &'static str)]);
 
@@ -226,6 +227,20 @@ mod tests {
             let alone = runtime.block_on(run(&path, old, &edits, None));
             let together = runtime.block_on(run(&path, old, &edits, Some(Arc::default())));
             prop_assert_eq!(alone, together);
+        }
+    }
+
+    #[tokio::test]
+    async fn copy_of_a_replaced_file_is_never_a_draft() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, "a\nb\n").unwrap();
+        let mut cx = Context { edits: Some(Arc::default()), ..context() };
+        cx.in_graph.id = ResourceId::new("line", "l");
+        for content in ["a", "b"] {
+            let fields = [("content", content), ("state", "absent")];
+            build("line", file.path().to_str().unwrap(), &fields).unwrap().run(&cx).await.unwrap();
+            let (_, _, replaced) = cx.outbox.take_all();
+            assert_eq!(replaced[0].content, b"a\nb\n", "{content}");
         }
     }
 
