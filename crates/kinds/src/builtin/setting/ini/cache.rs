@@ -1,29 +1,18 @@
-//! Remembers the last parses, so that the settings of one file do not each parse it again.
+//! Keeps the parse of each file up to date, so that its settings do not each parse it again.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::collections::HashMap;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::dialect::{Dialect, Symptoms};
+use super::dialect::Dialect;
 use super::document::Document;
-
-/// An edit looks at the old and at the new content.
-const KEPT: usize = 2;
-
-self_cell::self_cell!(
-    /// A content together with its parse.
-    pub(super) struct Parsed {
-        owner: Vec<u8>,
-        #[covariant]
-        dependent: Document,
-    }
-);
-
-/// The newest value comes first.
-type Recent<T> = Mutex<Vec<Arc<T>>>;
+use super::symptoms::{Examination, Symptoms};
 
 #[derive(Default)]
 pub(crate) struct ParseCache {
-    symptoms: Recent<(Vec<u8>, Symptoms)>,
-    documents: Recent<Parsed>,
+    examination: Mutex<Examination>,
+    /// By their path and the name of their dialect.
+    documents: Mutex<HashMap<(PathBuf, &'static str), Arc<Document>>>,
 }
 
 impl std::fmt::Debug for ParseCache {
@@ -35,34 +24,31 @@ impl std::fmt::Debug for ParseCache {
 
 impl ParseCache {
     pub(crate) fn symptoms(&self, content: &[u8]) -> Symptoms {
-        let make = || (content.to_vec(), Symptoms::of(content));
-        find_or_add(&self.symptoms, |(known, _)| known == content, make).1
+        self.examine(content).symptoms()
     }
 
-    pub(super) fn document(&self, content: &[u8], dialect: &'static Dialect) -> Arc<Parsed> {
-        let fits = |known: &Parsed| {
-            let document = known.borrow_dependent();
-            std::ptr::eq(document.dialect, dialect) && document.bytes == content
-        };
-        let make = || {
-            let style = dialect.separator.or_else(|| self.symptoms(content).style);
-            Parsed::new(content.to_vec(), |bytes| Document::with_style(bytes, dialect, style))
-        };
-        find_or_add(&self.documents, fits, make)
+    fn examine(&self, content: &[u8]) -> MutexGuard<'_, Examination> {
+        let mut examination = self.examination.lock().unwrap_or_else(PoisonError::into_inner);
+        examination.update(content);
+        examination
     }
-}
 
-fn find_or_add<T>(
-    recent: &Recent<T>,
-    fits: impl Fn(&T) -> bool,
-    make: impl FnOnce() -> T,
-) -> Arc<T> {
-    let mut recent = recent.lock().unwrap_or_else(PoisonError::into_inner);
-    if let Some(known) = recent.iter().find(|known| fits(known)) {
-        return known.clone();
+    /// The parse of a file with this content. Drop it before you ask about another content of the
+    /// same file, or it has to be copied.
+    pub(super) fn document(
+        &self,
+        path: &Path,
+        content: &[u8],
+        dialect: &'static Dialect,
+    ) -> Arc<Document> {
+        let style = dialect.separator.unwrap_or_else(|| self.examine(content).style());
+        let mut documents = self.documents.lock().unwrap_or_else(PoisonError::into_inner);
+        let document = documents
+            .entry((path.to_owned(), dialect.name))
+            .or_insert_with(|| Arc::new(Document::empty(dialect, style)));
+        if document.bytes != content {
+            Arc::make_mut(document).update(content, style);
+        }
+        document.clone()
     }
-    let new = Arc::new(make());
-    recent.insert(0, new.clone());
-    recent.truncate(KEPT);
-    new
 }

@@ -2,11 +2,12 @@
 
 use std::path::Path;
 
-use super::document::{Separator, style_of};
+use super::line::Separator;
 use super::quoting::Quoting;
+use super::symptoms::Symptoms;
 
 /// How one program reads its files.
-#[derive(Debug)]
+#[derive(Debug, PartialEq)]
 pub(crate) struct Dialect {
     /// The value of `format`.
     pub(crate) name: &'static str,
@@ -33,7 +34,7 @@ pub(crate) struct Dialect {
     pub(super) is_guess: bool,
     paths: Patterns,
     /// Keys and headers that only files of this program have, in lower case.
-    marks: &'static [&'static str],
+    pub(super) marks: &'static [&'static str],
 }
 
 /// Where a comment can start after a value.
@@ -146,7 +147,7 @@ const SHELL: Dialect = Dialect {
     ..USUAL
 };
 
-const DIALECT_COUNT: usize = 10;
+pub(super) const DIALECT_COUNT: usize = 10;
 
 /// The first dialect that fits a file is chosen.
 pub(crate) static DIALECTS: [Dialect; DIALECT_COUNT] = [
@@ -271,44 +272,6 @@ pub(crate) static DIALECTS: [Dialect; DIALECT_COUNT] = [
     },
     GENERAL,
 ];
-
-/// What the content of a file says about its dialect.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct Symptoms {
-    /// `None` if the file has only comments.
-    pub(super) style: Option<Separator>,
-    has_headers: bool,
-    has_variables: bool,
-    has_only_quoted_variables: bool,
-    has_spaced_equals: bool,
-    /// For each of [`DIALECTS`], whether the file has one of its marks.
-    marks: [bool; DIALECT_COUNT],
-}
-
-impl Symptoms {
-    pub(super) fn of(content: &[u8]) -> Symptoms {
-        let text = String::from_utf8_lossy(content);
-        let lines = text.lines().map(str::trim).filter(|line| {
-            line.starts_with("#!") || !(line.is_empty() || line.starts_with(['#', ';']))
-        });
-        let lines: Vec<&str> = lines.collect();
-        let is_header = |line: &&str| line.starts_with('[') && line.ends_with(']');
-        let variables = lines.iter().filter(|line| assignment(line.as_bytes()).is_some()).count();
-        let has_quotes = lines.iter().any(|line| line.contains("=\"") || line.contains("='"));
-        let words = lines.iter().filter_map(|line| line.split([' ', '\t', '=']).next());
-        let words = Vec::from_iter(words);
-        let is_used = |mark: &&str| words.iter().any(|word| word.eq_ignore_ascii_case(mark));
-        let is_marked = |dialect: &Dialect| dialect.marks.iter().any(is_used);
-        Symptoms {
-            style: (!lines.is_empty()).then(|| style_of(content)),
-            has_headers: lines.iter().filter(|line| !line.starts_with("[ ")).any(is_header),
-            has_variables: variables > 0,
-            has_only_quoted_variables: variables == lines.len() && has_quotes,
-            has_spaced_equals: text.contains(" = "),
-            marks: DIALECTS.each_ref().map(is_marked),
-        }
-    }
-}
 
 impl Dialect {
     /// Chooses by the path, and then by the content. The wanted key and section count as content,

@@ -2,8 +2,9 @@
 
 use super::Wanted;
 use super::dialect::Patterns;
-use super::document::{
-    Document, Entry, Found, Line, Role, Separator, blanks, settings, starts_block, unquote,
+use super::document::Document;
+use super::line::{
+    Entry, Found, Line, Role, Separator, blanks, code, settings, starts_block, unquote,
 };
 
 const INSTEAD: &str = "use a `line` resource, or a `file` with a template";
@@ -28,33 +29,29 @@ pub(super) enum Nesting {
     Closed,
 }
 
-/// The text of a setting without its comment.
-fn code<'a>((line, entry): Found<'a>) -> &'a [u8] {
-    line.text[..entry.value_range().end].trim_ascii()
-}
-
 /// How many more brackets the text opens than it closes.
 fn open_brackets(text: &[u8]) -> isize {
     text.iter().map(|it| isize::from(b"[{(".contains(it)) - isize::from(b"]})".contains(it))).sum()
 }
 
-impl Document<'_> {
+impl Document {
     pub(super) fn find_nesting(&self) -> Nesting {
+        if !self.dialect.is_general() || self.has_sections() {
+            return Nesting::Flat;
+        }
+        let counts = &self.counts;
         let all = || settings(&self.lines);
         let first = all().next().map_or(&b""[..], code);
-        let has_level = all().zip(all().skip(1)).any(|((_, outer), (_, inner))| {
+        let opens_level = |((_, outer), (_, inner)): (Found<'_>, Found<'_>)| {
             outer.indent.is_empty() && inner.indent.len() + usize::from(inner.indent == b"\t") > 1
-        });
+        };
+        let has_level = || counts.indented > 0 && all().zip(all().skip(1)).any(opens_level);
         match self.style {
-            _ if !self.dialect.is_general() || self.has_sections() => Nesting::Flat,
             _ if first.starts_with(b"{") || first.starts_with(b"<?xml") => Nesting::Closed,
-            Separator::Colon if has_level || first == b"---" => Nesting::Yaml,
-            _ if all().any(|it| code(it).ends_with(b"{")) => Nesting::Braces,
-            _ if all().any(|it| code(it).starts_with(b"</")) => Nesting::Tags,
-            Separator::Space
-                if has_level
-                    && 2 * all().filter(|it| !it.1.indent.is_empty()).count() > all().count() =>
-            {
+            Separator::Colon if first == b"---" || has_level() => Nesting::Yaml,
+            _ if counts.opening_braces > 0 => Nesting::Braces,
+            _ if counts.closing_tags > 0 => Nesting::Tags,
+            Separator::Space if 2 * counts.indented > counts.settings && has_level() => {
                 Nesting::Indented
             }
             _ => Nesting::Flat,
@@ -66,14 +63,14 @@ impl Document<'_> {
         let is_name = |key: &[u8]| {
             key.iter().all(|byte| byte.is_ascii_alphanumeric() || b" _-.:".contains(byte))
         };
-        let continues = |next: &Entry<'_>| {
+        let continues = |next: Entry<'_>| {
             let is_deeper = next.indent.len() > entry.indent.len();
             match (entry.separator, entry.value) {
                 (_, [b'[' | b'{' | b'(', ..] | [.., b'{']) if open_brackets(entry.value) > 0 => {
                     true
                 }
                 (_, [b'"', rest @ ..]) if !rest.contains(&b'"') || rest == b"\"\"" => true,
-                (Separator::Space, _) if self.has_semicolons => !line.text.contains(&b';'),
+                (Separator::Space, _) if self.has_semicolons() => !line.text.contains(&b';'),
                 (Separator::Space, _) => {
                     is_deeper && entry.indent.is_empty() && self.nesting == Nesting::Indented
                 }
@@ -87,11 +84,10 @@ impl Document<'_> {
             }
         };
         let next = self.after(line).iter().find(|next| !next.is_remark());
-        let goes_on = match next.filter(|_| self.dialect.is_general()).map(|next| &next.role) {
-            Some(Role::Other) => true,
-            Some(Role::Setting(next)) => continues(next),
-            _ => false,
-        };
+        let goes_on = self.dialect.is_general()
+            && next.is_some_and(|next| {
+                next.role == Role::Other || next.entry().is_some_and(continues)
+            });
         if goes_on {
             let number = line.number;
             return Err(format!(
@@ -101,23 +97,18 @@ impl Document<'_> {
         Ok(())
     }
 
-    pub(super) fn ends_with_semicolons(&self) -> bool {
-        let statements = settings(&self.lines)
-            .filter(|it| !matches!(code(*it), [.., b'{' | b'}'] | [b'/' | b'*' | b'<', ..]));
-        let vote = |found: Found<'_>| {
-            let is_after = found.0.text[found.1.value_range().end..].trim_ascii() == b";";
-            if is_after || code(found).ends_with(b";") { 1 } else { -1 }
-        };
-        self.dialect.is_general() && !self.has_sections() && statements.map(vote).sum::<i32>() > 0
+    /// Whether most statements end with `;`.
+    pub(super) fn has_semicolons(&self) -> bool {
+        self.dialect.is_general() && !self.has_sections() && self.counts.semicolon_lead > 0
     }
 
     /// Fails if `section` names a block that this file does not write in brackets.
     pub(super) fn check_no_block(&self, section: &str) -> Result<(), String> {
         let is_foreign = self.style != Separator::Equals
-            && settings(&self.lines).next().is_some()
+            && self.counts.settings > 0
             && !self.has_sections()
             && !starts_block(section.as_bytes(), self.dialect, self.style);
-        if self.nesting == Nesting::Flat && !self.has_semicolons && !is_foreign {
+        if self.nesting == Nesting::Flat && !self.has_semicolons() && !is_foreign {
             return Ok(());
         }
         Err(format!("it has no sections in brackets, so `{section}` cannot be one; {INSTEAD}"))
@@ -128,7 +119,7 @@ impl Document<'_> {
         let is_ended = value.ends_with(b";")
             || value.windows(3).any(|it| it == b"; #")
             || rest.trim_ascii_start().starts_with(b";");
-        if self.has_semicolons && !is_ended {
+        if self.has_semicolons() && !is_ended {
             return Err(format!("its settings end with `;`; add one to `value`, or {INSTEAD}"));
         }
         let has_sign = value.windows(2).any(|pair| pair == b": " || pair == b" #")
@@ -176,7 +167,7 @@ impl Document<'_> {
     }
 
     /// The indentation for a key below its comment, if the indentation has a meaning.
-    pub(super) fn level_of<'l>(&self, comment: &Line<'l>) -> Option<&'l [u8]> {
-        (self.nesting != Nesting::Flat).then(|| &comment.text[..blanks(comment.text)])
+    pub(super) fn level_of<'l>(&self, comment: &'l Line) -> Option<&'l [u8]> {
+        (self.nesting != Nesting::Flat).then(|| &comment.text[..blanks(&comment.text)])
     }
 }

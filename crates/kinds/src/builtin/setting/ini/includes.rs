@@ -4,9 +4,11 @@
 use std::path::{Path, PathBuf};
 
 use super::dialect::{Dialect, Patterns, Sections, Winner};
-use super::document::{Document, Entry, Line, settings, unquote};
+use super::document::Document;
+use super::line::{Entry, Line, settings, unquote};
 use super::quoting::Quoting;
-use super::{Surroundings, Wanted};
+use super::{ParseCache, Surroundings, Wanted};
+use crate::shared::lines;
 
 /// How many files one search reads.
 const FILES_MAX: usize = 500;
@@ -43,10 +45,11 @@ pub(super) fn included(entry: &Entry<'_>, from: &Path, dialect: &Dialect) -> Vec
 }
 
 /// The patterns that the program reads after this main file.
-fn drop_ins(path: &Path, file: &Document<'_>) -> Vec<PathBuf> {
+fn drop_ins(path: &Path, file: &Document) -> Vec<PathBuf> {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     // PostgreSQL keeps the results of `ALTER SYSTEM` with its data.
-    let data = settings(&file.lines).find(|(_, entry)| entry.key == b"data_directory");
+    let data = settings(file.candidates_for(&["data_directory"]))
+        .find(|(_, entry)| entry.key == b"data_directory");
     let data = data.and_then(|(_, entry)| str::from_utf8(unquote(entry.value)?.1).ok());
     let pattern = |it: &&str| Path::new(data.unwrap_or_default()).join(it.replace('@', &name));
     file.dialect.drop_ins.iter().map(|it| path.with_file_name(pattern(it))).collect()
@@ -56,14 +59,19 @@ fn drop_ins(path: &Path, file: &Document<'_>) -> Vec<PathBuf> {
 pub(crate) fn neighbours(
     path: &Path,
     read: fn(&Path) -> Vec<u8>,
-    dialect: &Dialect,
+    dialect: &'static Dialect,
 ) -> Vec<PathBuf> {
     if dialect.includes.is_empty() {
         return Vec::new();
     }
     let content = read(path);
-    let file = Document::parse(&content, dialect);
-    let patterns = settings(&file.lines).flat_map(|(_, entry)| included(entry, path, dialect));
+    // Each setting of the file asks this, so only the lines that may be includes are parsed. No
+    // dialect with includes has values of several lines.
+    let lower_case = content.to_ascii_lowercase();
+    let places = lines::containing(&lower_case, b"include");
+    let excerpt = Vec::from_iter(places.map(|line| &content[line])).concat();
+    let file = ParseCache::default().document(path, &excerpt, dialect);
+    let patterns = settings(&file.lines).flat_map(|(_, entry)| included(&entry, path, dialect));
     patterns.chain(main_file(path, dialect).map(|_| path.with_file_name("*"))).collect()
 }
 
@@ -85,9 +93,9 @@ impl Search<'_> {
         let is_main = self.seen.is_empty();
         self.seen.push(path.to_owned());
         let other = (path != self.wanted.path).then(|| self.around.read(path));
-        let parsed = self.wanted.parses.document(other.as_deref().unwrap_or(self.own), dialect);
-        let file = parsed.borrow_dependent();
-        for (line, entry) in settings(&file.lines) {
+        let file = self.wanted.parses.document(path, other.as_deref().unwrap_or(self.own), dialect);
+        let keys = Vec::from_iter(dialect.includes.iter().map(|(word, _)| *word).chain([key]));
+        for (line, entry) in settings(file.candidates_for(&keys)) {
             if entry.has_key(key, dialect) && self.applies(line) {
                 let has_value = self.wanted.is_value_of((line, entry));
                 let is_strong = line.is_in(Some("Match all")) || entry.value.is_empty();
@@ -99,12 +107,12 @@ impl Search<'_> {
                 });
             }
             // An `Include` in a block of OpenSSH counts only for that block.
-            if dialect.sections != Sections::Blocks || line.section.is_none() {
-                self.read_all(included(entry, path, dialect));
+            if dialect.sections != Sections::Blocks || line.section().is_none() {
+                self.read_all(included(&entry, path, dialect));
             }
         }
         if is_main {
-            self.read_all(drop_ins(path, file));
+            self.read_all(drop_ins(path, &file));
         }
     }
 
@@ -115,8 +123,8 @@ impl Search<'_> {
     }
 
     /// Whether the program takes a setting in this line for the wanted section.
-    fn applies(&self, line: &Line<'_>) -> bool {
-        let theirs = String::from_utf8_lossy(line.section.unwrap_or_default());
+    fn applies(&self, line: &Line) -> bool {
+        let theirs = String::from_utf8_lossy(line.section().unwrap_or_default());
         let ours = self.wanted.section.unwrap_or_default();
         line.is_in(self.wanted.section)
             || match self.wanted.dialect.quoting {

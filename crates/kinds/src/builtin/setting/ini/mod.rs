@@ -4,25 +4,31 @@
 //! the style of the lines that are already there.
 
 mod cache;
+mod counts;
 mod dialect;
 mod document;
 mod foreign;
 mod includes;
+mod line;
 mod quoting;
+mod symptoms;
 #[cfg(test)]
 mod tests;
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 pub(crate) use self::cache::ParseCache;
-pub(super) use self::dialect::{DIALECTS, Dialect, GENERAL, Symptoms};
-use self::dialect::{Patterns, Sections, Winner, assignment};
-use self::document::{
-    Document, Entry, Found, Line, Separator, blanks, disabled, is_comment, is_plain, settings,
-    starts_block, unquote,
-};
+pub(super) use self::dialect::{DIALECTS, Dialect, GENERAL};
+use self::dialect::{Patterns, Sections, Winner};
+use self::document::Document;
 pub(super) use self::includes::neighbours;
+use self::line::{
+    Entry, Found, Line, Separator, blanks, disabled, is_comment, is_plain, settings, starts_block,
+    unquote,
+};
 use self::quoting::Quoting;
+pub(super) use self::symptoms::Symptoms;
 use super::{CHANGED, REMOVED, append_section, insert_lines, splice};
 use crate::kind::file_edit::{Edit, EditPlan};
 
@@ -66,6 +72,11 @@ pub(crate) struct Wanted<'a> {
 }
 
 impl Wanted<'_> {
+    /// Parses the file of the setting, as if it had this content.
+    fn parse(&self, content: &[u8]) -> Arc<Document> {
+        self.parses.document(self.path, content, self.dialect)
+    }
+
     /// `None` if several lines with this key may add up.
     fn winner(&self) -> Option<Winner> {
         // A `.network` file can also repeat its sections.
@@ -107,15 +118,14 @@ pub(crate) fn plan_plain(old: &[u8], key: &str, value: Option<&str>) -> EditPlan
 
 /// Sets or removes the setting, and makes sure that no other line overrules it.
 pub(crate) fn plan(old: &[u8], wanted: Wanted<'_>, around: &dyn Surroundings) -> EditPlan {
-    let parsed = wanted.parses.document(old, wanted.dialect);
-    let edit = Editor::new(parsed.borrow_dependent(), wanted, around).edit()?;
+    let edit = Editor::new(&wanted.parse(old), wanted, around).edit()?;
     // Elsewhere, a line is often removed so that another file can decide.
     if wanted.value.is_none() && wanted.dialect.quoting != Quoting::Ssh {
         return Ok(edit);
     }
     let content = edit.as_ref().map_or(old, |edit| &edit.content);
-    let parsed = wanted.parses.document(content, wanted.dialect);
-    let new = Editor::new(parsed.borrow_dependent(), wanted, around);
+    let parsed = wanted.parse(content);
+    let new = Editor::new(&parsed, wanted, around);
     let wanted = new.wanted;
     let key = wanted.key;
     let counting = new.counting();
@@ -124,7 +134,7 @@ pub(crate) fn plan(old: &[u8], wanted: Wanted<'_>, around: &dyn Surroundings) ->
         return Err(format!("`{key}` does not fit the syntax of this file; use a `line` resource"));
     }
     counting.into_iter().try_for_each(|found| new.file.check_single_line(found))?;
-    let Some(rival) = includes::rival(&wanted, new.file.bytes, around) else { return Ok(edit) };
+    let Some(rival) = includes::rival(&wanted, content, around) else { return Ok(edit) };
     // If the graph manages the other file too, the user may want that file to win.
     if let Some(content) = new.past_includes().filter(|_| !around.is_managed(&rival.path))
         && includes::rival(&wanted, &content, around).is_none()
@@ -138,8 +148,8 @@ pub(crate) fn plan(old: &[u8], wanted: Wanted<'_>, around: &dyn Surroundings) ->
 
 /// The place of the value that counts, together with its separator.
 pub(super) fn value_range(text: &[u8], wanted: Wanted<'_>) -> Option<std::ops::Range<usize>> {
-    let parsed = wanted.parses.document(text, wanted.dialect);
-    let editor = Editor::new(parsed.borrow_dependent(), wanted, &());
+    let parsed = wanted.parse(text);
+    let editor = Editor::new(&parsed, wanted, &());
     let (line, entry) = *editor.counting().first()?;
     let value = entry.value_range();
     Some(line.range.start + value.start - entry.gap.len()..line.range.start + value.end)
@@ -147,50 +157,72 @@ pub(super) fn value_range(text: &[u8], wanted: Wanted<'_>) -> Option<std::ops::R
 
 /// Edits one file.
 struct Editor<'a> {
-    file: &'a Document<'a>,
+    file: &'a Document,
     wanted: Wanted<'a>,
     /// Whether the user has written `export` before the key.
     is_exported: bool,
+    /// Set if the sections are only headings. The lines with a lower number then count as one.
+    end_of_headings: Option<usize>,
     around: &'a dyn Surroundings,
 }
 
+/// In php.ini, sections are only headings, up to the first `[PATH=…]` or `[HOST=…]`. Returns the
+/// number of that line, unless the setting needs its own section.
+fn end_of_headings(file: &Document, wanted: Wanted<'_>) -> Option<usize> {
+    let Wanted { dialect, section, key, .. } = wanted;
+    if dialect.quoting != Quoting::Php {
+        return None;
+    }
+    let is_heading = |name: Option<&[u8]>| name.is_none_or(|name| !name.contains(&b'='));
+    let has_key =
+        || settings(file.candidates_for(&[key])).any(|(_, entry)| entry.has_key(key, dialect));
+    let first_lines = Vec::from_iter(file.parts().into_iter().map(|part| &part[0]));
+
+    let is_php_ini = first_lines.iter().any(|line| line.is_in(Some("PHP")));
+    let fits_anywhere = section.is_none() || (is_heading(section.map(str::as_bytes)) && has_key());
+    let end = first_lines.iter().find(|line| !is_heading(line.section()));
+    (is_php_ini && fits_anywhere).then(|| end.map_or(usize::MAX, |line| line.number))
+}
+
 impl<'a> Editor<'a> {
-    fn new(file: &'a Document<'a>, wanted: Wanted<'a>, around: &'a dyn Surroundings) -> Self {
+    fn new(file: &'a Document, wanted: Wanted<'a>, around: &'a dyn Surroundings) -> Self {
         let exported = wanted.key.strip_prefix("export ");
         let exported = exported.filter(|_| wanted.dialect.quoting == Quoting::Shell);
         let wanted = Wanted { key: exported.unwrap_or(wanted.key), ..wanted };
-        Editor { file, wanted, is_exported: exported.is_some(), around }
+        let end_of_headings = end_of_headings(file, wanted);
+        Editor { file, wanted, is_exported: exported.is_some(), end_of_headings, around }
+    }
+
+    fn is_in_section(&self, line: &Line) -> bool {
+        match self.end_of_headings {
+            Some(end) => line.number < end,
+            None => line.is_in(self.wanted.section),
+        }
     }
 
     /// The lines of the wanted section.
-    fn lines(&self) -> Vec<&Line<'_>> {
-        let Wanted { dialect, section, key, .. } = self.wanted;
-        let all = self.file.lines.iter();
-        // In php.ini, sections are only headings, except for `[PATH=…]` and `[HOST=…]`.
-        let is_heading = |name: Option<&[u8]>| name.is_none_or(|name| !name.contains(&b'='));
-        let has_key = || settings(all.clone()).any(|(_, entry)| entry.has_key(key, dialect));
-        if dialect.quoting == Quoting::Php
-            && all.clone().any(|line| line.is_in(Some("PHP")))
-            && (section.is_none() || (is_heading(section.map(str::as_bytes)) && has_key()))
-        {
-            return all.take_while(|line| is_heading(line.section)).collect();
-        }
-        all.filter(|line| line.is_in(section)).collect()
+    fn lines(&self) -> impl DoubleEndedIterator<Item = &Line> {
+        self.file.parts().into_iter().filter(|part| self.is_in_section(&part[0])).flatten()
+    }
+
+    /// The lines of the wanted section that may have the key.
+    fn candidates(&self) -> impl Iterator<Item = &Line> {
+        self.file.candidates_for(&[self.wanted.key]).filter(|line| self.is_in_section(line))
     }
 
     fn found(&self) -> Vec<Found<'_>> {
         let Wanted { dialect, key, .. } = self.wanted;
-        settings(self.lines()).filter(|(_, entry)| entry.has_key(key, dialect)).collect()
+        settings(self.candidates()).filter(|(_, entry)| entry.has_key(key, dialect)).collect()
     }
 
     /// The lines with the key that have an effect.
     fn counting(&self) -> Vec<Found<'_>> {
         let mut found = self.found();
-        found.retain(|(_, entry)| !self.is_exported || entry.indent.trim_ascii() == b"export");
+        found.retain(|(_, entry)| !self.is_exported || entry.is_exported());
         let last = found.len().saturating_sub(1);
         let quoting = self.wanted.dialect.quoting;
         let is_in_branch =
-            |(line, _): &Found<'_>| quoting == Quoting::Shell && blanks(line.text) > 0;
+            |(line, _): &Found<'_>| quoting == Quoting::Shell && blanks(&line.text) > 0;
         match self.wanted.winner() {
             _ if found.last().is_some_and(is_in_branch) => {}
             Some(Winner::First) => found.truncate(1),
@@ -231,7 +263,7 @@ impl<'a> Editor<'a> {
             }
             _ if dialect.quoting == Quoting::Systemd
                 && section.starts_with(char::is_lowercase)
-                && self.lines().is_empty() =>
+                && self.lines().next().is_none() =>
             {
                 "has only sections with a capital letter; correct `section`"
             }
@@ -246,10 +278,10 @@ impl<'a> Editor<'a> {
         if found.is_empty() && self.is_outside_of_sections() {
             self.section_with_key().iter().for_each(|text| self.around.warn(text));
         }
-        for (line, entry) in &found {
+        for &(line, entry) in &found {
             self.file.check_single_line((line, entry))?;
-            let is = |words, line: Option<&Line<'_>>| {
-                line.is_some_and(|it| Patterns(words).has(String::from_utf8_lossy(it.text).trim()))
+            let is = |words, line: Option<&Line>| {
+                line.is_some_and(|it| Patterns(words).has(String::from_utf8_lossy(&it.text).trim()))
             };
             let after = self.file.after(line);
             let before = &self.file.lines[..self.file.lines.len() - after.len() - 1];
@@ -274,16 +306,20 @@ impl<'a> Editor<'a> {
     }
 
     fn without(&self, found: &[Found<'_>]) -> Vec<u8> {
-        let stays = |line: &&Line<'_>| {
-            found.binary_search_by_key(&line.number, |(line, _)| line.number).is_err()
-        };
-        let kept = self.file.lines.iter().filter(stays);
-        kept.flat_map(|line| &self.file.bytes[line.range.clone()]).copied().collect()
+        let bytes = &self.file.bytes;
+        let mut rest = Vec::with_capacity(bytes.len());
+        let mut copied = 0;
+        for (line, _) in found {
+            rest.extend(&bytes[copied..line.range.start]);
+            copied = line.range.end;
+        }
+        rest.extend(&bytes[copied..]);
+        rest
     }
 
     fn change(&self, (line, entry): Found<'_>, value: &str) -> Result<Edit, String> {
         let old = entry.value_range();
-        let has_semicolon = self.file.has_semicolons && line.text[old.end..].starts_with(b";");
+        let has_semicolon = self.file.has_semicolons() && line.text[old.end..].starts_with(b";");
         let value = value.strip_suffix(';').filter(|_| has_semicolon).unwrap_or(value);
         let value = self.spell(value, Some(entry))?;
         self.file.check_value(&value, &line.text[old.end..])?;
@@ -295,45 +331,40 @@ impl<'a> Editor<'a> {
             gap => gap,
         };
         let range = line.range.start + old.start - entry.gap.len()..line.range.start + old.end;
-        Ok(splice(self.file.bytes, range, &[gap, &value].concat(), CHANGED))
+        Ok(splice(&self.file.bytes, range, &[gap, &value].concat(), CHANGED))
     }
 
     fn add(&self, value: &str) -> Result<Edit, String> {
         let Wanted { dialect, section, key, .. } = self.wanted;
         let file = self.file;
-        let lines = self.lines();
-        let model = lines.iter().filter(|line| line.is_remark()).find_map(|line| {
-            let entry = disabled(line.text, dialect, file.style);
-            Some((*line, entry.filter(|entry| entry.has_key(key, dialect))?))
+        let model = self.candidates().filter(|line| line.is_remark()).find_map(|line| {
+            let entry = disabled(&line.text, dialect, file.style);
+            Some((line, entry.filter(|entry| entry.has_key(key, dialect))?))
         });
         if section.is_none() && (model.is_none() || dialect.sections == Sections::Required) {
             self.check_without_section()?;
         }
-        let new = self.new_line(value, &lines, model.as_ref().map(|(line, it)| (*line, it)))?;
-        let offset = match (model, lines.iter().rfind(|line| !line.is_remark()), section) {
+        let new = self.new_line(value, model)?;
+        let offset = match (model, self.lines().rfind(|line| !line.is_remark()), section) {
             (Some((line, _)), ..) => file.end_of_comment(line),
             (None, Some(line), _) => line.range.end,
             (None, None, None) if file.has_sections() => 0,
             (None, None, None) => file.bytes.len(),
             (None, None, Some(name)) => return Ok(self.add_section(name, &new)),
         };
-        Ok(insert_lines(file.bytes, offset, &[&new]))
+        Ok(insert_lines(&file.bytes, offset, &[&new]))
     }
 
     /// `model` is a comment with the key.
-    fn new_line(
-        &self,
-        value: &str,
-        lines: &[&Line<'_>],
-        model: Option<Found<'_>>,
-    ) -> Result<Vec<u8>, String> {
+    fn new_line(&self, value: &str, model: Option<Found<'_>>) -> Result<Vec<u8>, String> {
         let Wanted { dialect, key, .. } = self.wanted;
-        let all = || settings(lines.iter().copied()).map(|(_, entry)| entry);
+        let all = || settings(self.lines()).map(|(_, entry)| entry);
         let entry = model.map(|(_, entry)| entry);
         let indent: &[u8] = if dialect.quoting == Quoting::Shell {
-            let exports = |it: &Entry<'_>| it.indent.trim_ascii() == b"export";
-            let is_usual = 2 * all().filter(|it| exports(it)).count() > all().count();
-            if self.is_exported || entry.map_or(is_usual, exports) { b"export " } else { b"" }
+            let is_usual = 2 * self.file.counts.exported > self.file.counts.settings;
+            let is_exported =
+                self.is_exported || entry.map_or(is_usual, |model| model.is_exported());
+            if is_exported { b"export " } else { b"" }
         } else {
             let level = model.and_then(|(line, _)| self.file.level_of(line));
             level.or(all().next().map(|first| first.indent)).unwrap_or_default()
@@ -343,9 +374,12 @@ impl<'a> Editor<'a> {
         if self.wanted.is_switch() || (may_be_switch && entry.is_some_and(|it| it.gap.is_empty())) {
             return Ok([indent, key.as_bytes()].concat());
         }
-        let has_switches = (!dialect.is_general() || all().any(|it| it.gap.is_empty()))
-            && !Patterns("*mode *password *file*").has(key);
-        if may_be_switch && has_switches && entry.is_none() && self.file.style != Separator::Space {
+        let has_switches = || {
+            (!dialect.is_general() || all().any(|it| it.gap.is_empty()))
+                && !Patterns("*mode *password *file*").has(key)
+        };
+        if may_be_switch && entry.is_none() && self.file.style != Separator::Space && has_switches()
+        {
             let next = "for a switch that stands alone, use a `line` resource";
             self.around.warn(&format!("`{key}` gets an empty value; {next}"));
         }
@@ -356,14 +390,15 @@ impl<'a> Editor<'a> {
     }
 
     fn add_section(&self, name: &str, line: &[u8]) -> Edit {
-        let Document { bytes, dialect, style, .. } = *self.file;
+        let Document { ref bytes, dialect, style, .. } = *self.file;
         if !starts_block(name.as_bytes(), dialect, style) {
             return append_section(bytes, format!("[{name}]").as_bytes(), line);
         }
         // The first value wins, so a host goes before the patterns that may cover it.
-        let is_pattern = |line: &&Line<'_>| line.section.is_some_and(|it| it.contains(&b'*'));
+        let is_pattern = |line: &&Line| line.section().is_some_and(|it| it.contains(&b'*'));
         let is_host = Patterns("host*").has(name) && !name.ends_with(" *");
-        match self.file.lines.iter().find(is_pattern).filter(|_| is_host) {
+        let mut headers = self.file.parts().into_iter().map(|part| &part[0]);
+        match headers.find(is_pattern).filter(|_| is_host) {
             Some(wide) => insert_lines(bytes, wide.range.start, &[name.as_bytes(), line, b""]),
             None => append_section(bytes, name.as_bytes(), line),
         }
@@ -380,12 +415,12 @@ impl<'a> Editor<'a> {
     /// Says which section has the key, also as a comment.
     fn section_with_key(&self) -> Option<String> {
         let Wanted { dialect, key, .. } = self.wanted;
-        let has_key = |line: &&Line<'_>| {
-            let comment = disabled(line.text, dialect, self.file.style);
-            let mut entries = settings([*line]).map(|(_, entry)| entry).chain(&comment);
-            entries.any(|entry| entry.has_key(key, dialect))
+        let has_key = |line: &&Line| {
+            let comment = disabled(&line.text, dialect, self.file.style);
+            line.entry().or(comment).is_some_and(|entry| entry.has_key(key, dialect))
         };
-        let section = String::from_utf8_lossy(self.file.lines.iter().find(has_key)?.section?);
+        let line = self.file.candidates_for(&[key]).find(has_key)?;
+        let section = String::from_utf8_lossy(line.section()?);
         Some(format!("`{key}` belongs to a section; add `section: {section}`"))
     }
 
@@ -408,7 +443,7 @@ impl<'a> Editor<'a> {
     }
 
     /// The text for `value`, with the quotes that the old setting or the rest of the file suggests.
-    fn spell(&self, value: &str, old: Option<&Entry<'_>>) -> Result<Vec<u8>, String> {
+    fn spell(&self, value: &str, old: Option<Entry<'_>>) -> Result<Vec<u8>, String> {
         let Wanted { dialect, key, .. } = self.wanted;
         let old = old.map_or(&b""[..], |entry| entry.value);
         let quote = match unquote(old) {
@@ -418,7 +453,7 @@ impl<'a> Editor<'a> {
             // Quotes would join several arguments into one.
             None if self.file.style == Separator::Space => None,
             None if dialect.quoting == Quoting::Systemd => None,
-            None => self.file.usual_quote(),
+            None => self.file.counts.usual_quote(),
         };
         let text = dialect.quoting.spell(key, value, quote.map(char::from)).ok_or_else(|| {
             if value.trim().is_empty() {
@@ -428,11 +463,10 @@ impl<'a> Editor<'a> {
              with the quotes and escapes that the file needs"
                 .to_owned()
         })?;
-        let mut lines = self.file.lines.iter().filter(|line| !line.is_remark());
         if dialect.is_guess
             && !key.contains(char::is_lowercase)
             && self.wanted.section.is_none()
-            && lines.all(|line| assignment(line.text).is_some())
+            && self.file.counts.unlike_shell == 0
             && Quoting::Shell.spell(key, &text, None).as_ref() != Some(&text)
         {
             self.around.warn("the value has no quotes; for a shell, add `format: shell`");
@@ -444,9 +478,9 @@ impl<'a> Editor<'a> {
     fn past_includes(&self) -> Option<Vec<u8>> {
         let Wanted { dialect, section, path, .. } = self.wanted;
         let found = self.counting();
-        let text = found.first()?.0.text;
+        let text = found.first()?.0.text.as_slice();
         let rest = self.without(&found);
-        let file = Document::parse(&rest, dialect);
+        let file = self.wanted.parse(&rest);
         let is_include =
             |(_, entry): &Found<'_>| !includes::included(entry, path, dialect).is_empty();
         let (include, _) = settings(&file.lines).find(is_include)?;

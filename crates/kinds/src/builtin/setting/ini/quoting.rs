@@ -1,7 +1,7 @@
 //! Spells a value so that the program reads it back.
 
 use super::dialect::{Patterns, assignment};
-use super::document::{is_plain, shell_length, unquote};
+use super::line::{is_plain, shell_length, unquote};
 
 /// The rules for quotes and escapes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

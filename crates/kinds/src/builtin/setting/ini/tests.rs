@@ -5,7 +5,7 @@ use std::fs;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
-use super::{DIALECTS, Wanted, plan};
+use super::{DIALECTS, ParseCache, Wanted, plan};
 use crate::kind::Outcome;
 use crate::kind::test_run::{build, context};
 
@@ -140,8 +140,55 @@ async fn setting_wins_against_an_include_or_names_it() {
     }
 }
 
+/// Parts of a file, of which many change the meaning of their neighbours.
+const PIECES: [&str; 16] = [
+    "a=1\n",
+    "b = 'x y'\r\n",
+    "a=\"1\n",
+    "\"\n",
+    "a=1\\\n",
+    "a=(\n",
+    ")\n",
+    "  c 2;\n",
+    "d: {\n",
+    "#a=2\n",
+    "\n",
+    "[S]\n",
+    "[T]\n",
+    "Match x\n",
+    "UsePAM yes\n",
+    "export e=",
+];
+
+fn some_pieces() -> impl Strategy<Value = Vec<&'static str>> {
+    prop::collection::vec(prop::sample::select(&PIECES[..]), 0..4)
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(5), ..Default::default() })]
+
+    #[test]
+    fn updated_parse_equals_a_new_one(
+        edits in prop::collection::vec(
+            (0..9_usize, 0..3_usize, some_pieces()),
+            1..10,
+        ),
+    ) {
+        let path = "/f".as_ref();
+        let kept = ParseCache::default();
+        let mut pieces = Vec::new();
+        for (start, length, new) in edits {
+            pieces.splice(start.min(pieces.len())..(start + length).min(pieces.len()), new);
+            let text = pieces.concat();
+            let content = text.as_bytes();
+            let fresh = ParseCache::default();
+            prop_assert_eq!(kept.symptoms(content), fresh.symptoms(content));
+            for dialect in &DIALECTS {
+                let parse = |cache: &ParseCache| cache.document(path, content, dialect);
+                prop_assert!(parse(&kept) == parse(&fresh), "{}: {:?}", dialect.name, text);
+            }
+        }
+    }
 
     #[test]
     fn each_dialect_converges_in_one_edit_on_any_text(
