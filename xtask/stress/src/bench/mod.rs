@@ -51,8 +51,8 @@ pub(crate) struct Args {
     ///   discovery      lists follow a backend that changes, fails and dies, beside Consul
     ///
     /// Rows of `bench growth`:
-    ///   files, lines, settings, keys, outputs, roles, variables, exports, rules
-    ///                  each command on a site with few of these, and with ten times as many
+    ///   files, lines, regexp, settings, keys, outputs, roles, variables, exports, groupby, rules
+    ///                  commands that add, change and remove a few of these, and ten times as many
     ///   explain-memory an agent's memory during `collect explain`
     ///   export-memory  an agent's memory with up to 128 MB of exports
     ///   cfengine       1,000 lines in one file, beside CFEngine

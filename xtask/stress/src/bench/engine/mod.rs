@@ -27,9 +27,11 @@ use super::{Args, ROUNDS, timed};
 /// The options of `cargo xtask bench engine`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Options {
-    /// For `bench engine`: use smaller graphs and fewer rounds, to finish sooner
+    /// For `bench engine`: use smaller graphs and fewer rounds, to finish sooner.
+    ///
+    /// For `bench growth`: measure only the first `apply`, and the one that changes everything
     #[arg(long)]
-    quick: bool,
+    pub(super) quick: bool,
     /// For `bench engine`: run only these rows, for example `apply,repair`
     ///
     /// Rows:

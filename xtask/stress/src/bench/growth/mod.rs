@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 
-use self::sites::{EDITED, SiteText};
+use self::sites::{NEW_VALUE, OLD_VALUE, SiteText, Things};
 use super::table::{ms, number};
 use super::{Args, Rows, timed};
 use crate::processes::agent::{Agent, PATIENCE};
@@ -36,12 +36,14 @@ type Measure = fn(&Bench<'_>, usize) -> anyhow::Result<Costs>;
 const ROWS: &Rows<(usize, Measure)> = &[
     ("files", true, (500, |bench, n| bench.commands(sites::files, n))),
     ("lines", true, (100, |bench, n| bench.commands(sites::lines, n))),
+    ("regexp", true, (100, |bench, n| bench.commands(sites::lines_with_regexp, n))),
     ("settings", true, (100, |bench, n| bench.commands(sites::settings, n))),
     ("keys", true, (50, |bench, n| bench.commands(sites::keys, n))),
     ("outputs", true, (100, |bench, n| bench.commands(sites::outputs, n))),
     ("roles", true, (100, |bench, n| bench.commands(sites::roles, n))),
     ("variables", true, (200, |bench, n| bench.commands(sites::variables, n))),
     ("exports", true, (300, |bench, n| bench.commands(sites::exports, n))),
+    ("groupby", true, (300, |bench, n| bench.commands(sites::grouped_exports, n))),
     ("rules", true, (10, |bench, n| bench.commands(sites::rules, n))),
     ("explain-memory", true, (300, |bench, n| bench.explain_memory(n))),
     ("export-memory", true, (200, |bench, n| bench.export_memory(n))),
@@ -52,6 +54,7 @@ const ROWS: &Rows<(usize, Measure)> = &[
 struct Bench<'a> {
     program: &'a Path,
     folder: &'a Path,
+    is_quick: bool,
 }
 
 /// Measures the chosen rows, and prints the table.
@@ -61,8 +64,10 @@ pub(super) fn run(program: &Path, args: &Args) -> anyhow::Result<()> {
     let mut table = vec![heading.map(str::to_owned).to_vec()];
     let mut too_steep = Vec::new();
     for (row, (n, measure)) in super::chosen(ROWS, &args.rows)? {
-        let costs =
-            |n| measure(&Bench { program, folder: &all.path().join(format!("{row}{n}")) }, n);
+        let costs = |n| {
+            let folder = &all.path().join(format!("{row}{n}"));
+            measure(&Bench { program, folder, is_quick: args.engine.quick }, n)
+        };
         for ((work, small), (_, large)) in costs(n)?.into_iter().zip(costs(FACTOR * n)?) {
             let ratio = large / small;
             let sizes = format!("{n}, {}", FACTOR * n);
@@ -101,26 +106,45 @@ impl Bench<'_> {
     }
 
     fn commands(&self, site: SiteText, n: usize) -> anyhow::Result<Costs> {
-        const APPLY: &str = "apply --local --alone --hostname h1 --prefix STATE SITE";
-        const DEPLOY: &str = "deploy SITE --confirm all --prefix STATE";
-        let text = site(n);
         let once = Bench { folder: &self.folder.join("once"), ..*self };
-        sites::write(once.folder, &text)?;
-        let mut costs = vec![
-            ("check, ms", lowest(|| once.cost("check SITE"))?),
-            ("first apply, ms", ms(once.cost(APPLY)?)),
-            ("apply with nothing to do, ms", lowest(|| once.cost(APPLY))?),
-        ];
+        let mut costs = once.local_commands(site, n)?;
+        if !self.is_quick {
+            costs.extend(self.cluster_commands(site, n)?);
+        }
+        Ok(costs)
+    }
 
-        sites::write(self.folder, &text)?;
+    /// The commands that need no running agent.
+    fn local_commands(&self, site: SiteText, n: usize) -> anyhow::Result<Costs> {
+        const APPLY: &str = "apply --local --alone --hostname h1 --confirm all --prefix STATE SITE";
+        let apply = || self.cost(APPLY);
+        let apply_site = |things| self.cost_of_site(site, things, apply);
+
+        let mut costs = vec![("first apply, ms", apply_site(Things::new(n))?)];
+        if !self.is_quick {
+            costs.push(("check, ms", lowest(|| self.cost("check SITE"))?));
+            costs.push(("apply with nothing to do, ms", lowest(apply)?));
+        }
+        costs.push(("apply that changes all, ms", apply_site(all_edited(n))?));
+        if !self.is_quick {
+            costs.push(("apply that removes 90 %, ms", apply_site(all_edited(n / 10))?));
+        }
+        Ok(costs)
+    }
+
+    fn cluster_commands(&self, site: SiteText, n: usize) -> anyhow::Result<Costs> {
         let [client, peer] = [(); 2].map(|()| format!("http://127.0.0.1:{}", free_port()));
         let flags = ["--hostname", "h1", "--client-urls", &client, "--server-urls", &peer];
+        fs::create_dir_all(self.folder)?;
         let agent = Agent::new(self.program, self.folder, &flags);
         let mut agent = agent.with_etcd(&super::etcd()?).following_deploys();
         start(&mut agent)?;
-        costs.push(("first deploy, ms", ms(self.cost_with(&agent, DEPLOY)?)));
+        let deploy = || self.cost_with(&agent, "deploy SITE --confirm all --prefix STATE");
+        let mut costs =
+            vec![("first deploy, ms", self.cost_of_site(site, Things::new(n), deploy)?)];
 
-        sites::write(self.folder, &text.replace(EDITED, "changed"))?;
+        let one_edited = Things { count: n, edited: 1 };
+        sites::write(self.folder, &site(one_edited))?;
         for (work, words) in [
             ("plan of one change, ms", "plan SITE --prefix STATE"),
             ("status, ms", "status --prefix STATE"),
@@ -128,9 +152,39 @@ impl Bench<'_> {
         ] {
             costs.push((work, lowest(|| self.cost_with(&agent, words))?));
         }
-        costs.push(("deploy of one change, ms", ms(self.cost_with(&agent, DEPLOY)?)));
+        for (work, things) in [
+            ("deploy of one change, ms", one_edited),
+            ("deploy that changes all, ms", all_edited(n)),
+            ("deploy that removes 90 %, ms", all_edited(n / 10)),
+        ] {
+            costs.push((work, self.cost_of_site(site, things, deploy)?));
+        }
         agent.stop()?;
         Ok(costs)
+    }
+
+    /// Writes a site, and measures the command that applies it. Fails unless the host then has
+    /// exactly the values of the site, because a held undo or a failed template would be cheap.
+    fn cost_of_site(
+        &self,
+        site: SiteText,
+        things: Things,
+        apply: impl Fn() -> anyhow::Result<Duration>,
+    ) -> anyhow::Result<f64> {
+        let text = site(things);
+        sites::write(self.folder, &text)?;
+        let cost = apply()?;
+
+        let mut applied = String::new();
+        for file in fs::read_dir(self.folder.join("target"))? {
+            applied += &fs::read_to_string(file?.path())?;
+        }
+        for value in [OLD_VALUE, NEW_VALUE] {
+            let [wanted, found] = [&text, &applied].map(|text| text.matches(value).count());
+            let folder = self.folder.display();
+            ensure!(found == wanted, "{folder} has `{value}` {found} times instead of {wanted}");
+        }
+        Ok(ms(cost))
     }
 
     /// The peak of a standalone agent in MiB, without the pages of its program.
@@ -149,7 +203,7 @@ impl Bench<'_> {
 
     /// The rules grow with the exports.
     fn explain_memory(&self, n: usize) -> anyhow::Result<Costs> {
-        let site = sites::exports_and_rules(n, n / 30);
+        let site = sites::exports_and_rules(Things::new(n), n / 30);
         Ok(vec![("peak, MiB", self.peak(&site, Some("collect explain --prefix STATE"))?)])
     }
 
@@ -165,9 +219,9 @@ impl Bench<'_> {
             eprintln!("skipped CFEngine, because `cf-agent` (Debian: cfengine3) is not in PATH");
             return Ok(Vec::new());
         };
-        sites::write(self.folder, &sites::lines(n))?;
+        sites::write(self.folder, &sites::lines(Things::new(n)))?;
         let (policy, file) = (self.folder.join("main.cf"), self.folder.join("lines"));
-        fs::write(&policy, sites::lines_for_cfengine(n, &file))?;
+        fs::write(&policy, sites::lines_for_cfengine(Things::new(n), &file))?;
         // cf-agent rejects policies that other users can write.
         fs::set_permissions(&policy, Permissions::from_mode(0o600))?;
         let theirs = [cfengine.into(), "-K".into(), "-f".into(), policy.into()];
@@ -184,6 +238,10 @@ impl Bench<'_> {
         }
         Ok(costs)
     }
+}
+
+fn all_edited(count: usize) -> Things {
+    Things { count, edited: count }
 }
 
 fn start(agent: &mut Agent) -> anyhow::Result<()> {
