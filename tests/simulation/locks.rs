@@ -40,6 +40,8 @@ struct Host {
     /// `None` while the host is down.
     locker: Option<Locker>,
     wants_restart: bool,
+    /// The locks of its other services that want a turn, each for itself.
+    side_turns: Names,
     /// The locks under which the service has gone down. Empty while it is healthy.
     down_under: Names,
     is_cut_off: bool,
@@ -71,6 +73,7 @@ impl World {
                 name,
                 locks: names(locks),
                 wants_restart: false,
+                side_turns: Names::new(),
                 down_under: Names::new(),
                 is_cut_off: false,
                 watch: None,
@@ -137,11 +140,11 @@ impl World {
             host.down_under.extend(host.locks.iter().cloned());
             self.restarts += 1;
         }
-        let demand = Demand {
-            wanted: if host.wants_restart { vec![turn_under(&host.locks)] } else { Vec::new() },
-            keeps: host.down_under.clone(),
-            ..Demand::default()
-        };
+        host.down_under.extend(host.side_turns.extract_if(.., |lock| locker.holds(lock)));
+
+        let mut wanted = Vec::from_iter(host.wants_restart.then(|| turn_under(&host.locks)));
+        wanted.extend(host.side_turns.iter().map(|lock| turn_under(&names(&[lock]))));
+        let demand = Demand { wanted, keeps: host.down_under.clone(), ..Demand::default() };
         if let Some(request) = locker.next_request(&demand) {
             host.request = Some(request.txn(request.needs_lease().then_some(LeaseId(1))));
         }
@@ -253,6 +256,7 @@ impl World {
                 self.hosts[at].locks = names(dice.pick(&LOCK_SETS).expect("there are sets"))
             }
             182 => self.remove(at),
+            183..186 => self.hosts[at].side_turns = names(&["a", "b", "c"]),
             _ => {
                 self.is_stalled = false;
                 self.revive(at);
@@ -291,7 +295,9 @@ impl World {
     fn blamed(&self) -> Vec<usize> {
         let table = Table::new(&self.snapshot());
         let mut blamed = Vec::new();
-        for (at, host) in self.hosts.iter().enumerate().filter(|(_, host)| host.wants_restart) {
+        // A host has one place in the queue, so only a single turn is sure to get it.
+        let has_one_turn = |host: &Host| host.wants_restart && host.side_turns.is_empty();
+        for (at, host) in self.hosts.iter().enumerate().filter(|(_, host)| has_one_turn(host)) {
             let Some(wait) = host
                 .locker
                 .as_ref()
@@ -339,15 +345,17 @@ fn lock_has_one_holder_and_each_wait_has_a_reason() {
         world.settle();
         waits += world.blamed().len();
 
-        // Without faults, each round lets at least one host restart. No operator is needed.
+        // Without faults, each round lets at least one turn begin. No operator is needed.
+        let side_turns: usize = world.hosts.iter().map(|host| host.side_turns.len()).sum();
         world.is_stalled = false;
         (0..size).for_each(|at| world.revive(at));
-        for _ in 0..=size {
+        for _ in 0..=size + side_turns {
             world.hosts.iter_mut().for_each(|host| host.down_under.clear());
             world.settle();
             world.blamed();
         }
-        let is_done = world.entries.is_empty() && !world.hosts.iter().any(|it| it.wants_restart);
+        let is_waiting = |host: &Host| host.wants_restart || !host.side_turns.is_empty();
+        let is_done = world.entries.is_empty() && !world.hosts.iter().any(is_waiting);
         assert!(is_done, "QUORATE_SEED={seed}: {:?} is left", world.entries.keys());
     }
     println!("{count} seeds, {restarts} restarts during faults, {waits} waits for a holder");
@@ -365,6 +373,32 @@ fn hosts_get_the_lock_in_the_order_of_asking() {
     world.hosts[1].down_under.clear();
     world.settle();
     assert_eq!(world.blamed(), [2]);
+}
+
+#[test]
+fn free_locks_of_fifty_turns_take_two_writes() {
+    let mut world = World::new(0, &[&[]]);
+    world.hosts[0].side_turns = (0..50).map(|number| format!("app{number}")).collect();
+    world.settle();
+    assert_eq!((world.hosts[0].down_under.len(), world.revision), (50, 2));
+}
+
+#[test]
+fn lost_race_for_one_lock_holds_back_no_other_turn() {
+    let mut world = World::new(0, &[&["b"], &[]]);
+    world.settle();
+    world.hosts[0].wants_restart = true;
+    world.hosts[1].side_turns = names(&["a", "b", "c"]);
+
+    // Neither host has seen the place of the other when it asks.
+    for at in [0, 1] {
+        world.decide(at);
+        world.carry_request(at);
+    }
+    assert_eq!(Claim::decode(&world.entries[&waiting_key(&world.hosts[1].name)]).locks.len(), 3);
+    world.settle();
+    assert_eq!(world.hosts[0].down_under, names(&["b"]));
+    assert_eq!(world.hosts[1].down_under, names(&["a", "c"]));
 }
 
 #[test]

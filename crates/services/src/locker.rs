@@ -292,19 +292,43 @@ impl Locker {
             }
         }
 
-        // The host has one place in the queue. It goes to a turn whose locks are free, if any are.
-        let missing = demand.wanted.iter().filter(|wish| !is_fulfilled(wish));
-        let rank = |wish: &&LockWish| {
-            (table.holder(&self.host, &wish.locks, offline).is_some(), !self.is_placed(wish))
-        };
-        let Some(wish) = missing.min_by_key(rank) else {
+        let missing = Vec::from_iter(demand.wanted.iter().filter(|wish| !is_fulfilled(wish)));
+        if let Some(place) = self.place_in_queue()
+            && is_made_of_wishes(&place.locks, &missing)
+            && table.admission(&self.host, offline).is_ok()
+        {
+            return Some(Step::Hold(&locks | &place.locks));
+        }
+        self.next_place(table, &missing, offline)
+    }
+
+    /// The host has one place in the queue. It goes to a turn whose locks are free, if any are.
+    ///
+    /// The turns for whose locks no other host has asked share that place, so that they need two
+    /// writes in all. If another host has been quicker, the place goes to one turn again. So no
+    /// turn waits for the lock of another one.
+    fn next_place(
+        &self,
+        table: &Table,
+        missing: &[&LockWish],
+        offline: &BTreeSet<HostName>,
+    ) -> Option<Step> {
+        let is_held = |wish: &LockWish| table.holder(&self.host, &wish.locks, offline).is_some();
+        let rank = |wish: &&LockWish| (is_held(wish), !self.is_placed(wish));
+        let Some(first) = missing.iter().copied().min_by_key(rank) else {
             return self.place_in_queue().map(|_| Step::Leave);
         };
-        if !self.is_placed(wish) {
-            return Some(Step::Queue(wish.locks.clone()));
+        if self.is_placed(first) {
+            return None;
         }
-        table.admission(&self.host, offline).ok()?;
-        Some(Step::Hold(&locks | &wish.locks))
+
+        let is_unclaimed =
+            |wish: &&LockWish| !is_held(wish) && !table.is_awaited(&self.host, &wish.locks);
+        if !is_unclaimed(&first) {
+            return Some(Step::Queue(first.locks.clone()));
+        }
+        let unclaimed = missing.iter().copied().filter(is_unclaimed);
+        Some(Step::Queue(unclaimed.flat_map(|wish| &wish.locks).cloned().collect()))
     }
 
     fn is_placed(&self, wish: &LockWish) -> bool {
@@ -387,4 +411,11 @@ impl Locker {
         };
         wish.changes.iter().all(|(lock, _)| is_tried(lock))
     }
+}
+
+/// Whether `locks` are exactly the locks of one or more of these wishes.
+fn is_made_of_wishes(locks: &Names, wishes: &[&LockWish]) -> bool {
+    let covered = wishes.iter().filter(|wish| wish.locks.is_subset(locks));
+    let wanted: BTreeSet<&String> = covered.flat_map(|wish| &wish.locks).collect();
+    !wanted.is_empty() && wanted.len() == locks.len()
 }

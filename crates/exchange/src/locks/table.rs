@@ -244,6 +244,11 @@ impl Table {
         })
     }
 
+    /// Whether another host is in the queue for one of these locks.
+    pub fn is_awaited(&self, host: &HostName, locks: &Names) -> bool {
+        self.waiting.iter().any(|(other, place)| other != host && place.shared(locks).is_some())
+    }
+
     /// The revision of the newest roll call that a host with these services must answer, or 0.
     pub fn last_roll_call(&self, host: &HostName, services: &HostStanding) -> i64 {
         let answering = || services.iter().filter(|own| own.answers_roll_calls && own.counts());
