@@ -7,6 +7,7 @@
 //! | Part | Decides |
 //! |---|---|
 //! | `declared`, `record` | which resources make up a service, and with which it last started |
+//! | `relations` | which services can matter to each other's turns |
 //! | `turns`, `tracked`, `rules` | when a service gets its turn, and whether the turn has passed |
 //! | `peers`, `min_up`, `last_entry` | whether enough other hosts are healthy to stand in |
 //! | `primary` | when the primary of a service may hand its role over, and restart |
@@ -34,6 +35,7 @@ mod min_up;
 mod peers;
 mod primary;
 mod record;
+mod relations;
 mod rules;
 mod stops;
 mod tracked;

@@ -4,7 +4,7 @@
 //! So each request compares the keys of the host, and the host relies only on a record that it has
 //! written since it last asked for a release. That write makes all earlier requests fail.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::failures::add_failure;
 use quorate_base::ident::HostName;
@@ -40,8 +40,13 @@ pub struct Demand {
 }
 
 impl Demand {
-    pub(super) fn needs(&self, lock: &String) -> bool {
-        self.keeps.contains(lock) || self.wanted.iter().any(|wish| wish.locks.contains(lock))
+    /// Those of the `held` locks that the host neither keeps nor wants.
+    pub(super) fn unneeded(&self, held: &Names) -> Names {
+        let mut unneeded = held - &self.keeps;
+        for lock in self.wanted.iter().flat_map(|wish| &wish.locks) {
+            unneeded.remove(lock);
+        }
+        unneeded
     }
 }
 
@@ -244,14 +249,20 @@ impl Locker {
     /// it stays known whatever becomes of the host.
     fn standing(&self, step: Option<&Step>, demand: &Demand) -> Option<HostStanding> {
         let running = match step {
-            Some(Step::Hold(locks)) => locks.clone(),
-            Some(Step::Release) => Names::new(),
-            _ => self.stored().map(|held| held.locks.clone()).unwrap_or_default(),
+            Some(Step::Hold(locks)) => Some(locks),
+            Some(Step::Release) => None,
+            _ => self.stored().map(|held| &held.locks),
         };
+        let is_running = |wish: &&LockWish| running.is_some_and(|all| wish.locks.is_subset(all));
+        let mut changes: BTreeMap<&String, Vec<&FailedChange>> = BTreeMap::new();
+        for (lock, change) in demand.wanted.iter().filter(is_running).flat_map(|wish| &wish.changes)
+        {
+            changes.entry(lock).or_default().push(change);
+        }
+
         let mut standing = demand.standing.clone()?;
-        let turns = demand.wanted.iter().filter(|wish| wish.locks.is_subset(&running));
-        for (lock, change) in turns.flat_map(|wish| &wish.changes) {
-            for service in standing.iter_mut().filter(|service| service.lock == *lock) {
+        for service in &mut standing {
+            for &change in changes.get(&service.lock).into_iter().flatten() {
                 // A change that is replaced before it has passed must not go further either.
                 if let Some(earlier) = service.trying.replace(change.clone())
                     && earlier.change.digest != change.change.digest
@@ -404,9 +415,9 @@ impl Locker {
     /// Whether the store says that the host tries the changes of this wish.
     fn has_recorded(&self, wish: &LockWish) -> bool {
         let stored = self.table.as_ref().and_then(|table| table.standings.get(&self.host));
-        let services = || stored.into_iter().flat_map(|stored| &stored.services);
         let is_tried = |lock: &String| {
-            let mut tried = services().filter(|own| own.lock == *lock).flat_map(|own| &own.trying);
+            let services = stored.into_iter().flat_map(|stored| stored.services_with(lock));
+            let mut tried = services.flat_map(|own| &own.trying);
             tried.any(|tried| wish.changes.iter().any(|(_, own)| own.change.is_same(&tried.change)))
         };
         wish.changes.iter().all(|(lock, _)| is_tried(lock))

@@ -39,9 +39,7 @@ impl<'a> LockPeers<'a> {
     /// Includes the hosts that were removed, or have lost the service.
     fn records(&self) -> impl Iterator<Item = (&'a HostName, &'a ServiceStanding)> {
         let hosts = self.table.standings.iter().filter(|(name, _)| *name != self.host.name);
-        let all =
-            hosts.flat_map(|(name, stored)| stored.services.iter().map(move |own| (name, own)));
-        all.filter(|(_, service)| service.lock == self.lock)
+        hosts.flat_map(|(name, stored)| stored.services_with(self.lock).map(move |own| (name, own)))
     }
 
     fn current(&self) -> impl Iterator<Item = (&'a HostName, &'a ServiceStanding)> {
@@ -112,7 +110,7 @@ impl<'a> LockPeers<'a> {
     /// Whether the store says that this host has been healthy, perhaps under an earlier agent.
     pub(super) fn include_this_host(&self) -> bool {
         let stored = self.table.standings.get(self.host.name);
-        stored.iter().flat_map(|own| &own.services).any(|own| own.lock == self.lock && own.counts())
+        stored.is_some_and(|own| own.services_with(self.lock).any(ServiceStanding::counts))
     }
 
     /// The change with which each host has last worked.

@@ -8,7 +8,8 @@ use super::gate::Gate;
 use super::locker::LockWish;
 use super::peers::LockPeers;
 use super::primary::{SwitchoverRequest, SwitchoverStage};
-use super::tracked::{Condition, HEAD_START, TrackedService};
+use super::record::TurnStage;
+use super::tracked::{Condition, HEAD_START, TrackedService, TrackedServices};
 use super::turn_wait::TurnWait;
 use super::view::HostView;
 use quorate_base::ident::HostName;
@@ -37,10 +38,7 @@ impl TurnPlan<'_> {
 }
 
 pub(super) struct TurnRules<'a> {
-    /// The services of this host that want a turn.
-    pub(super) wanting: Vec<&'a TrackedService>,
-    /// Those that are being changed or restarted.
-    pub(super) changing: Vec<&'a TrackedService>,
+    pub(super) services: &'a TrackedServices,
     /// The locks under which an operator has allowed one turn despite rules 4 and 5.
     pub(super) overrides: &'a Names,
     pub(super) gate: &'a Gate,
@@ -49,6 +47,27 @@ pub(super) struct TurnRules<'a> {
 }
 
 impl<'a> TurnRules<'a> {
+    /// Plans the turns of the `wanting` services, and returns each plan with the services for which
+    /// it stands. The members of a turn share one plan, unless each must name its own obstacle.
+    pub(super) fn plan_all(
+        &self,
+        wanting: impl Iterator<Item = &'a TrackedService>,
+    ) -> Vec<(Vec<&'a TrackedService>, TurnPlan<'a>)> {
+        let mut plans = Vec::new();
+        let mut planned = BTreeSet::new();
+        for tracked in wanting {
+            if planned.contains(&tracked.id) {
+                continue;
+            }
+            let plan = self.plan(tracked);
+            let services =
+                if plan.obstacle.is_none() { plan.members.clone() } else { vec![tracked] };
+            planned.extend(services.iter().copied().map(|own| &own.id));
+            plans.push((services, plan));
+        }
+        plans
+    }
+
     pub(super) fn plan(&self, tracked: &'a TrackedService) -> TurnPlan<'a> {
         let mut members = self.group_of(tracked);
         let mut obstacle = members.iter().find_map(|member| self.stop(member));
@@ -64,10 +83,11 @@ impl<'a> TurnRules<'a> {
         }
 
         // A restart without its change keeps a shared file as it is, so that file cannot pass yet.
-        let shares_file = |own: &&TrackedService| {
-            self.changing.iter().any(|other| other.waits_with(own, self.host))
+        let shares_file = |other: &TrackedService| {
+            other.stage() == Some(TurnStage::Changing)
+                && members.iter().any(|own| other.waits_with(own, self.host))
         };
-        if has_change && members.iter().any(shares_file) {
+        if has_change && tracked.family(self.services).any(shares_file) {
             obstacle = obstacle.or(Some(TurnWait::OtherTurn(self.host.name.clone())));
         }
 
@@ -87,20 +107,19 @@ impl<'a> TurnRules<'a> {
 
     /// Rule 3: the services and commands that one change concerns.
     fn group_of(&self, first: &'a TrackedService) -> Vec<&'a TrackedService> {
+        let may_join =
+            |other: &&TrackedService| other.wants_since.is_some() && other.id != first.id;
+        let mut candidates = Vec::from_iter(first.family(self.services).filter(may_join));
         let mut group = vec![first];
         let mut next = 0;
         while let Some(&member) = group.get(next) {
-            for &other in &self.wanting {
-                let is_linked = || {
-                    member.waits_with(other, self.host)
-                        || other.waits_with(member, self.host)
-                        || member.brings_along(other, self.host)
-                        || other.brings_along(member, self.host)
-                };
-                if !group.iter().any(|known| known.id == other.id) && is_linked() {
-                    group.push(other);
-                }
-            }
+            let is_linked = |other: &mut &TrackedService| {
+                member.waits_with(other, self.host)
+                    || other.waits_with(member, self.host)
+                    || member.brings_along(other, self.host)
+                    || other.brings_along(member, self.host)
+            };
+            group.extend(candidates.extract_if(.., is_linked));
             next += 1;
         }
         group

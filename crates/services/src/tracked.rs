@@ -13,7 +13,9 @@ use super::primary::Switchover;
 use super::record::{
     Definitions, ServiceRecord, Turn, TurnStage, are_other_probes, fields_from_json, resource_id,
 };
+use super::relations::Relations;
 use super::turn_effect::TurnEffect;
+use super::turn_wait::TurnWait;
 use super::view::{CheckHealth, HostView, RunState};
 use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::secrets;
@@ -52,16 +54,21 @@ pub(super) enum Condition {
     Unhealthy,
 }
 
+pub(super) type TrackedServices = BTreeMap<ResourceId, TrackedService>;
+
 pub(super) struct TrackedService {
     pub(super) id: ResourceId,
     pub(super) service: Service,
     pub(super) record: ServiceRecord,
+    pub(super) relations: Relations,
     /// Whether the record has changed since [`super::turns::Turns`] last looked.
     pub(super) is_revised: bool,
     /// Whether the site no longer has the service; see [`super::leaving`].
     pub(super) is_leaving: bool,
     /// The parts whose definition is not that of the record.
     changed: Vec<ResourceId>,
+    /// The parts that may need a turn: the changed ones, and those that follow others.
+    unsettled_parts: BTreeSet<ResourceId>,
     /// Whether the service may not run with the wanted definitions yet.
     is_outdated: bool,
     /// The checks and the exports of the service as it runs, each export with its check.
@@ -96,9 +103,11 @@ impl TrackedService {
             id,
             service: Service::default(),
             record,
+            relations: Relations::default(),
             is_revised: true,
             is_leaving: false,
             changed: Vec::new(),
+            unsettled_parts: BTreeSet::new(),
             is_outdated: true,
             checks: Vec::new(),
             exports: Vec::new(),
@@ -240,6 +249,8 @@ impl TrackedService {
         };
         let parts = self.service.parts.keys().filter(|_| self.is_outdated);
         self.changed = parts.filter(differs).cloned().collect();
+        let following = self.service.parts.iter().filter(|(_, role)| role.follows_others);
+        self.unsettled_parts = following.map(|(id, _)| id).chain(&self.changed).cloned().collect();
 
         self.checks = self.in_effect().checks.keys().map(|check| resource_id(check)).collect();
         let may_stay = self.successor_export(me).is_some();
@@ -324,7 +335,7 @@ impl TrackedService {
         if self.record.turn.as_ref().is_some_and(|turn| turn.covers_wanted) {
             return guarded;
         }
-        guarded.extend(self.service.parts.keys().filter(|id| self.needs_turn_for(id)).cloned());
+        guarded.extend(self.unsettled_parts.iter().filter(|id| self.needs_turn_for(id)).cloned());
         for undo in &self.service.undos {
             if self.is_outdated && running.needs.contains(undo.name()) {
                 guarded.insert(undo.clone());
@@ -347,7 +358,7 @@ impl TrackedService {
         &'a self,
         host: HostView<'a>,
     ) -> impl Iterator<Item = &'a ResourceId> {
-        let waiting = host.held.changes().iter();
+        let waiting = self.unsettled_parts.intersection(host.held.changes());
         waiting.filter(|id| self.needs_turn_for(id))
     }
 
@@ -417,13 +428,18 @@ impl TrackedService {
             return true;
         }
         let is_held = other.service.is_command && host.held.changes().contains(&other.id);
-        (is_held || host.held.asks_to_interrupt(&other.id)) && self.depends_on(&other.subject())
+        (is_held || host.held.asks_to_interrupt(&other.id))
+            && self.needed_services().any(|id| *id == other.id)
     }
 
-    /// Whether the subject is this service, or a resource before it.
-    pub(super) fn depends_on(&self, subject: &Subject) -> bool {
-        let Subject::Resource(id) = subject else { return false };
-        *id == self.id || self.service.definitions.needs.contains(&id.to_string())
+    /// This service, and those before it.
+    fn needed_services(&self) -> impl Iterator<Item = &ResourceId> {
+        std::iter::once(&self.id).chain(&self.relations.earlier)
+    }
+
+    /// Whether this service waits for a turn, or one before it does.
+    pub(super) fn is_held_up_by(&self, waits: &BTreeMap<Subject, TurnWait>) -> bool {
+        self.needed_services().any(|id| waits.contains_key(&Subject::Resource(id.clone())))
     }
 
     /// Whether the service can be restarted for a repair or a collected value, while its change
@@ -514,10 +530,9 @@ impl TrackedService {
                 _ => {}
             }
         }
-        let mut held = host.held.changes().iter();
         let has_work_left = self.record.owes_restart
             || self.waiting_parts(host).next().is_some()
-            || held.any(|id| self.service.notifiers.contains(id));
+            || !self.service.notifiers.is_disjoint(host.held.changes());
         if progress == Progress::Applied && has_work_left {
             return Progress::Postponed;
         }
@@ -1031,10 +1046,10 @@ impl TrackedService {
         // A host that tries a stopped change again may still end the stop. And a probe tells the
         // cause only when it gives up.
         let is_probing =
-            self.judging_probes().iter().any(|probe| host.run_state(probe) == RunState::Busy);
-        let is_trying = self.wants_since.is_some() || self.is_in_turn() || is_probing;
+            || self.judging_probes().iter().any(|probe| host.run_state(probe) == RunState::Busy);
+        let is_trying = || self.wants_since.is_some() || self.is_in_turn() || is_probing();
         if let Some(failure) =
-            self.record.wanted_failure().filter(|own| own.was_healthy && !is_trying)
+            self.record.wanted_failure().filter(|own| own.was_healthy && !is_trying())
         {
             report.stopped_deploys.clone_from(&failure.change.deploys);
         }

@@ -111,6 +111,11 @@ impl TurnWait {
         )
     }
 
+    /// Whether the wait is a problem of this host, because only a person can end it.
+    pub(super) fn needs_operator(&self) -> bool {
+        matches!(self, TurnWait::Stopped { .. })
+    }
+
     /// Continues the word "until".
     pub(super) fn end(&self) -> String {
         match self {

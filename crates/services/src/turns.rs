@@ -35,8 +35,9 @@ use super::primary::SwitchoverStage;
 use super::record::{
     RecordedExport, SavedServices, ServiceRecord, ServiceRecords, TurnStage, resource_id,
 };
+use super::relations;
 use super::rules::{TurnPlan, TurnRules};
-use super::tracked::TrackedService;
+use super::tracked::{TrackedService, TrackedServices};
 use super::turn_effect::TurnEffect;
 use super::turn_wait::TurnWait;
 use super::view::{HostSurroundings, HostView};
@@ -69,10 +70,21 @@ pub(super) struct TurnRestrictions {
     pub(super) templates: KeptTemplates,
 }
 
+/// What the interruptions of a host wait for.
+struct WaitPlan {
+    waits: BTreeMap<Subject, TurnWait>,
+    /// The locks for which the host may queue.
+    wanted: Vec<LockWish>,
+    /// The locks for which a rule keeps it from queueing.
+    blocked: Names,
+}
+
 /// The turns of all services of one host.
 #[derive(Default)]
 pub(super) struct Turns {
-    services: BTreeMap<ResourceId, TrackedService>,
+    services: TrackedServices,
+    /// The services under each lock, as of the last graph. Some may have left since.
+    services_by_lock: BTreeMap<String, Vec<ResourceId>>,
     /// What is saved besides the records of those: the records of services that the graph lacks
     /// while it may be incomplete, and the failures of services that the host has lost.
     rest: SavedServices,
@@ -159,6 +171,9 @@ impl Turns {
             tracked.declare(service, is_new_site, me);
         }
         self.keep_leaving_services(&mut lost, graph, me, around);
+
+        relations::relate(&mut self.services);
+        self.services_by_lock = relations::services_by_lock(&self.services);
         lost.into_keys().collect()
     }
 
@@ -166,7 +181,7 @@ impl Turns {
     /// `lost`. An earlier agent may have left their records.
     fn keep_leaving_services(
         &mut self,
-        lost: &mut BTreeMap<ResourceId, TrackedService>,
+        lost: &mut TrackedServices,
         graph: &Graph,
         me: &HostName,
         around: &dyn HostSurroundings,
@@ -331,7 +346,7 @@ impl Turns {
         host: HostView<'_>,
     ) -> Vec<TurnEffect> {
         self.follow_needs(now, gate, host);
-        self.plan(now, gate, host);
+        self.waits = self.plan_waits(now, gate, host).waits;
         self.insist_on_drains(now, gate, host);
 
         // A new agent must know its services before a maintenance that has waited can begin.
@@ -355,7 +370,7 @@ impl Turns {
 
         // Rule 3: a newer change can make a resource before the service wait. Its turn then ends.
         for tracked in self.services.values_mut() {
-            if self.waits.keys().any(|subject| tracked.depends_on(subject)) {
+            if tracked.is_held_up_by(&self.waits) {
                 effects.extend(tracked.suspend_turn(host));
             }
         }
@@ -424,14 +439,13 @@ impl Turns {
 
     /// Notes which services want a turn, and which commands belong to one.
     fn follow_needs(&mut self, now: Duration, gate: &mut Gate, host: HostView<'_>) {
-        let mut needy = Vec::new();
-        if !host.held.is_paused() && !host.held.is_ending() {
-            needy.extend(self.services.values().filter(|own| own.needs_turn(host)));
-        }
-        let is_needed = |own: &&TrackedService| {
-            needy.iter().any(|other| other.id == own.id || other.brings_along(own, host))
+        let may_take_turns = !host.held.is_paused() && !host.held.is_ending();
+        let (needy, others): (Vec<_>, Vec<_>) =
+            self.services.values().partition(|own| may_take_turns && own.needs_turn(host));
+        let is_brought_along = |own: &&TrackedService| {
+            needy.iter().any(|other| other.is_related_to(own) && other.brings_along(own, host))
         };
-        let needed = self.services.values().filter(is_needed);
+        let needed = needy.iter().copied().chain(others.into_iter().filter(is_brought_along));
         let needed: BTreeSet<ResourceId> = needed.map(|own| own.id.clone()).collect();
 
         for tracked in self.services.values_mut() {
@@ -465,8 +479,8 @@ impl Turns {
             gate.is_cleared(&member.subject()) && !member.guarded().iter().any(is_running)
         };
         let mut opening = Vec::new();
-        for tracked in self.wanting() {
-            let TurnPlan { members, has_change, obstacle } = rules.plan(tracked);
+        let cleared = self.wanting().filter(|own| gate.is_cleared(&own.subject()));
+        for (_, TurnPlan { members, has_change, obstacle }) in rules.plan_all(cleared) {
             if obstacle.is_none() && members.iter().all(|member| is_ready(member)) {
                 opening.extend(members.iter().map(|member| (member.id.clone(), has_change)));
             }
@@ -498,34 +512,50 @@ impl Turns {
         self.services.values().filter(|tracked| tracked.wants_since.is_some())
     }
 
+    fn wanting_service(&self, id: &ResourceId) -> Option<&TrackedService> {
+        self.services.get(id).filter(|tracked| tracked.wants_since.is_some())
+    }
+
     fn rules<'a>(&'a self, now: Duration, gate: &'a Gate, host: HostView<'a>) -> TurnRules<'a> {
-        let all = self.services.values();
-        TurnRules {
-            wanting: self.wanting().collect(),
-            changing: all.filter(|own| own.stage() == Some(TurnStage::Changing)).collect(),
-            overrides: &self.overrides,
-            gate,
-            now,
-            host,
-        }
+        TurnRules { services: &self.services, overrides: &self.overrides, gate, now, host }
+    }
+
+    fn services_with(&self, lock: &str) -> impl Iterator<Item = &TrackedService> + use<'_> {
+        let ids = self.services_by_lock.get(lock).into_iter().flatten();
+        ids.filter_map(|id| self.services.get(id))
     }
 
     /// Decides which locks the host wants and keeps, and why each interruption waits.
     fn plan(&mut self, now: Duration, gate: &Gate, host: HostView<'_>) {
-        let mut demand = Demand {
+        let WaitPlan { waits, wanted, blocked } = self.plan_waits(now, gate, host);
+        self.waits = waits;
+
+        let has_standing = self.has_graph && !host.around.is_decommissioned(host.name);
+        self.demand = Demand {
+            wanted,
+            keeps: self.kept_locks(gate),
             offline: host.offline_holders(),
+            standing: has_standing.then(|| self.standing(&blocked, host)),
             online_since: host.around.online_since(host.name),
-            ..Demand::default()
+            used_pass: self.last_pass.filter(|_| self.has_graph),
         };
+
+        let timers = self.services.values().flat_map(TrackedService::timers);
+        self.next_due = timers.filter(|due| *due > now).min();
+    }
+
+    fn plan_waits(&self, now: Duration, gate: &Gate, host: HostView<'_>) -> WaitPlan {
+        let offline = host.offline_holders();
+        let mut wanted = Vec::new();
         let mut waits = BTreeMap::new();
         let mut blocked = Names::new();
         let rules = self.rules(now, gate, host);
-        for (subject, wish, obstacle) in self.wishes(&rules, gate) {
+        for (subjects, wish, obstacle) in self.wishes(&rules, gate) {
             if wish.locks.is_empty() || !host.needs_locks() {
                 continue;
             }
             let lock_wait = match host.locker {
-                Some(locker) => locker.wait_for(&wish, &demand.offline),
+                Some(locker) => locker.wait_for(&wish, &offline),
                 None => Some(Wait::Asking),
             };
             if obstacle.as_ref().is_some_and(TurnWait::can_be_overridden) {
@@ -533,32 +563,26 @@ impl Turns {
             }
             let mut last_wait = None;
             if obstacle.is_none() {
-                if gate.is_locking(&subject) {
-                    last_wait = self.roll_call(&subject, &wish, &rules);
-                    last_wait = last_wait.or_else(|| self.switchover_wait(&subject, &rules));
+                if let Some(subject) = subjects.iter().find(|subject| gate.is_locking(subject)) {
+                    last_wait = self.roll_call(subject, &wish, &rules);
+                    last_wait = last_wait.or_else(|| self.switchover_wait(subject, &rules));
                 }
-                demand.wanted.push(wish);
+                wanted.push(wish);
             }
             // A holder or a silent store explains more than what follows from it.
             let wait = match (obstacle, lock_wait) {
                 (_, Some(wait @ (Wait::Held { .. } | Wait::Store(_)))) => {
                     Some(TurnWait::Lock(wait))
                 }
-                (obstacle, lock_wait) => obstacle.or(lock_wait.map(TurnWait::Lock)).or(last_wait),
+                (obstacle, lock_wait) => obstacle.or(lock_wait.map(TurnWait::Lock)),
             };
-            waits.extend(wait.map(|wait| (subject, self.hide_undeclared_lock(wait))));
+            for subject in subjects {
+                let last_wait = last_wait.as_ref().filter(|_| gate.is_locking(&subject));
+                let wait = wait.as_ref().or(last_wait).cloned();
+                waits.extend(wait.map(|wait| (subject, self.hide_undeclared_lock(wait))));
+            }
         }
-        self.waits = waits;
-
-        demand.keeps = self.kept_locks(gate);
-        if self.has_graph && !host.around.is_decommissioned(host.name) {
-            demand.standing = Some(self.standing(&blocked, host));
-        }
-        demand.used_pass = self.last_pass.filter(|_| self.has_graph);
-        self.demand = demand;
-
-        let timers = self.services.values().flat_map(TrackedService::timers);
-        self.next_due = timers.filter(|due| *due > now).min();
+        WaitPlan { waits, wanted, blocked }
     }
 
     /// Why an interruption that has its locks must wait for the answers of other hosts.
@@ -569,15 +593,12 @@ impl Turns {
         rules: &TurnRules<'a>,
     ) -> Option<TurnWait> {
         let is_turn = matches!(subject, Subject::Resource(_));
-        let is_concerned = |own: &&TrackedService| {
-            let has_lock = own.service.lock.iter().any(|lock| wish.locks.contains(lock));
-            let goes_down = match is_turn {
-                true => own.wants_since.is_some(),
-                false => own.stage() != Some(TurnStage::Away),
-            };
-            has_lock && goes_down
+        let goes_down = |own: &&TrackedService| match is_turn {
+            true => own.wants_since.is_some(),
+            false => own.stage() != Some(TurnStage::Away),
         };
-        self.services.values().filter(is_concerned).find_map(|own| rules.roll_call(own, is_turn))
+        let locking = wish.locks.iter().flat_map(|lock| self.services_with(lock));
+        locking.filter(goes_down).find_map(|own| rules.roll_call(own, is_turn))
     }
 
     /// The services of one turn wait together, so that none is drained for a failing switchover.
@@ -592,7 +613,11 @@ impl Turns {
         subject: &Subject,
         rules: &TurnRules<'a>,
     ) -> Vec<&'a TrackedService> {
-        let Some(tracked) = self.wanting().find(|own| own.subject() == *subject) else {
+        let wanting = match subject {
+            Subject::Resource(id) => self.wanting_service(id),
+            _ => None,
+        };
+        let Some(tracked) = wanting else {
             return self
                 .services
                 .values()
@@ -606,8 +631,7 @@ impl Turns {
 
     /// The service whose lock this is, if the site does not name that lock.
     pub(super) fn service_of_undeclared(&self, lock: &str) -> Option<&ResourceId> {
-        let has_lock = |own: &&TrackedService| own.service.lock.as_deref() == Some(lock);
-        let tracked = self.services.values().find(has_lock)?;
+        let tracked = self.services_with(lock).next()?;
         (!tracked.service.is_lock_declared).then_some(&tracked.id)
     }
 
@@ -643,11 +667,11 @@ impl Turns {
         &'a self,
         rules: &TurnRules<'a>,
         gate: &Gate,
-    ) -> Vec<(Subject, LockWish, Option<TurnWait>)> {
+    ) -> Vec<(Vec<Subject>, LockWish, Option<TurnWait>)> {
         let mut wishes = Vec::new();
-        for tracked in self.wanting() {
-            let plan = rules.plan(tracked);
-            wishes.push((tracked.subject(), plan.wish(rules.host), plan.obstacle));
+        for (services, plan) in rules.plan_all(self.wanting()) {
+            let subjects = services.into_iter().map(TrackedService::subject).collect();
+            wishes.push((subjects, plan.wish(rules.host), plan.obstacle));
         }
 
         for subject in [Subject::Reboot, Subject::Maintenance] {
@@ -674,7 +698,7 @@ impl Turns {
                 locking.retain(drains);
             }
             let locks = locking.iter().filter_map(|own| own.service.lock.clone()).collect();
-            wishes.push((subject, LockWish { locks, ..LockWish::default() }, obstacle));
+            wishes.push((vec![subject], LockWish { locks, ..LockWish::default() }, obstacle));
         }
         wishes
     }
@@ -685,10 +709,9 @@ impl Turns {
         for tracked in self.services.values() {
             let is_returning = tracked.stage() == Some(TurnStage::Away)
                 && !gate.has_interruption(&Subject::Maintenance);
-            let waits = self.waits.keys().any(|subject| tracked.depends_on(subject));
             if tracked.stage() == Some(TurnStage::Changing)
                 || tracked.switchover.stage == SwitchoverStage::Running
-                || ((tracked.is_in_turn() || is_returning) && !waits)
+                || ((tracked.is_in_turn() || is_returning) && !tracked.is_held_up_by(&self.waits))
             {
                 locks.extend(tracked.service.lock.clone());
             }
@@ -742,6 +765,14 @@ impl Turns {
     /// The services that want a turn, or are draining for it.
     pub(super) fn wanting_services(&self) -> impl Iterator<Item = &ResourceId> {
         self.wanting().map(|tracked| &tracked.id)
+    }
+
+    pub(super) fn wants_turn(&self, id: &ResourceId) -> bool {
+        self.wanting_service(id).is_some()
+    }
+
+    pub(super) fn needs_operator(&self) -> bool {
+        self.waits.values().any(TurnWait::needs_operator)
     }
 
     pub(super) fn wait_of(&self, subject: &Subject) -> Option<&TurnWait> {

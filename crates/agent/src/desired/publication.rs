@@ -159,8 +159,10 @@ impl Desired {
 
     /// Whether the store has this export. The publisher only counts those that keep their version.
     pub fn is_published(&self, address: &Address) -> bool {
-        let mut wanted = self.publication.wanted.iter().flatten();
-        match wanted.find(|export| export.address(&self.inputs.me.host) == *address) {
+        // Building an address costs far more than comparing a name.
+        let wanted = self.publication.wanted.iter().flatten();
+        let mut namesakes = wanted.filter(|export| export.name == address.name);
+        match namesakes.find(|export| export.address(&self.inputs.me.host) == *address) {
             Some(export) if export.awaits.is_some() => self.publication.published.stays > 0,
             Some(_) => {
                 self.has_published() && !self.publication.published.refused.contains(address)

@@ -191,7 +191,9 @@ impl Agent {
     pub(super) fn waits_for_operator(&self) -> Vec<WaitReason> {
         let mut all = Vec::new();
         for holdup in Holdup::MAY_NEED_OPERATOR {
-            if self.is_active(holdup) {
+            // Many services may wait for their turns, which is rarely a problem.
+            let is_harmless = holdup == Holdup::Turn && !self.executor.services.may_need_operator();
+            if !is_harmless && self.is_active(holdup) {
                 all.extend(self.explain(holdup, Duration::ZERO));
             }
         }

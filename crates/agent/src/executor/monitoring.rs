@@ -13,7 +13,7 @@ use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 use quorate_base::{secrets, task};
 use quorate_engine::graph::Graph;
-use quorate_engine::scheduler::{Event, Timestamp, VertexView};
+use quorate_engine::scheduler::{Event, Timestamp, VertexId, VertexView};
 use quorate_kinds::kind::health::{
     Alarm, Health, HealthBoard, MONITORED_KINDS, Monitor, MonitorLink, Verdict,
 };
@@ -290,11 +290,12 @@ impl Executor {
             }
             Alarm::FailedChecks => {
                 let edges = &self.running.graph.edges;
-                let is_service_busy = self.engine.running().any(|other| {
+                let is_own_service = |other: &VertexId| {
                     other.resource.kind() == "svc"
                         && edges.contains_key(&(other.resource.clone(), id.clone()))
-                });
-                is_service_busy || !matches!(state, Some(State::Ok | State::WouldChange))
+                };
+                !matches!(state, Some(State::Ok | State::WouldChange))
+                    || self.engine.running().any(is_own_service)
             }
         }
     }

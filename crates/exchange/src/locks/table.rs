@@ -164,6 +164,23 @@ pub struct LockRow {
 pub struct StoredStanding {
     pub services: HostStanding,
     pub revision: i64,
+    /// The positions in `services`, sorted by lock.
+    by_lock: Vec<usize>,
+}
+
+impl StoredStanding {
+    fn decode(entry: &Entry) -> StoredStanding {
+        let services = standing::decode(&entry.value);
+        let mut by_lock = Vec::from_iter(0..services.len());
+        by_lock.sort_by_key(|position| &services[*position].lock);
+        StoredStanding { services, revision: entry.revision, by_lock }
+    }
+
+    pub fn services_with<'a>(&'a self, lock: &str) -> impl Iterator<Item = &'a ServiceStanding> {
+        let first = self.by_lock.partition_point(|at| self.services[*at].lock.as_str() < lock);
+        let from_first = self.by_lock[first..].iter().map(|at| &self.services[*at]);
+        from_first.take_while(move |service| service.lock == lock)
+    }
 }
 
 /// What `quorate lock release` does for a host.
@@ -206,10 +223,7 @@ impl Table {
     fn set(&mut self, key: &str, entry: Option<&Entry>) {
         if let Some(host) = host_of(key, STANDING_SUFFIX) {
             match entry {
-                Some(Entry { value, revision, .. }) => {
-                    let services = standing::decode(value);
-                    self.standings.insert(host, StoredStanding { services, revision: *revision })
-                }
+                Some(entry) => self.standings.insert(host, StoredStanding::decode(entry)),
                 None => self.standings.remove(&host),
             };
             return;

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use super::HostServices;
 use crate::gate::Subject;
-use crate::turn_wait::TurnWait;
 use crate::view::{CheckHealth, HostSurroundings, RunState};
 use quorate_base::ident::ResourceId;
 use quorate_engine::scheduler::Engine;
@@ -38,7 +37,7 @@ impl HostServices {
         let mut reason =
             WaitReason::new(WaitCause::Lock, subject, format!("is {wait}"), since, wait.end());
         reason.advice = wait.advice(&self.name);
-        reason.needs_operator = matches!(wait, TurnWait::Stopped { .. });
+        reason.needs_operator = wait.needs_operator();
         Some(reason)
     }
 
@@ -55,6 +54,11 @@ impl HostServices {
             reasons.push(self.wait_reason(&subject).unwrap_or_else(shares));
         }
         reasons
+    }
+
+    /// Whether one of the [`Self::turn_reasons`] may need an operator. This words none of them.
+    pub fn may_need_operator(&self) -> bool {
+        self.turns.needs_operator()
     }
 
     /// Says why exports are not published as the site declares them.

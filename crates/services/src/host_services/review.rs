@@ -174,8 +174,8 @@ impl HostServices {
             self.pending_effects.push(ServiceEffect::Request(request));
         }
 
-        self.unneeded_locks = locker.stored().map(|claim| claim.locks.clone()).unwrap_or_default();
-        self.unneeded_locks.retain(|lock| !demand.needs(lock));
+        let held = locker.stored().map(|claim| &claim.locks);
+        self.unneeded_locks = held.map(|held| demand.unneeded(held)).unwrap_or_default();
     }
 
     /// Restarts the runs that were deferred because they would interrupt a service, unless they
@@ -191,7 +191,7 @@ impl HostServices {
                 continue;
             }
             let is_drained = self.gate.may_interrupt(&Subject::Resource(id.clone()));
-            if is_drained && !self.turns.wanting_services().any(|service| *service == id) {
+            if is_drained && !self.turns.wants_turn(&id) {
                 self.held.permit(&id);
                 self.pending_runs.insert(id);
             }
