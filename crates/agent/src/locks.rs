@@ -55,6 +55,11 @@ impl LockClient {
         self.pause_ends = None;
     }
 
+    /// The next change of the locks, if it has arrived already.
+    pub(super) fn try_next(&mut self) -> Option<LockEvent> {
+        self.events.try_recv().ok().map(LockEvent::Observed)
+    }
+
     /// Keeps the `lease` of the host's place in the queue alive meanwhile. Cancel-safe.
     pub(super) async fn next(&mut self, lease: Option<LeaseId>) -> LockEvent {
         loop {

@@ -135,7 +135,7 @@ impl Agent {
             // These events need no handler. They only affect whether the agent has converged, and
             // the loop checks for convergence after every event.
             LoopEvent::Cluster | LoopEvent::Collectors | LoopEvent::MissedStart => {}
-            LoopEvent::Locks(event) => self.executor.services.take_lock_event(event),
+            LoopEvent::Locks(event) => self.take_lock_events(event),
             LoopEvent::Switchover(EndedSwitchover { service, result }) => {
                 let now = self.executor.uptime();
                 self.executor.services.end_switchover(now, &service, result);

@@ -62,6 +62,15 @@ impl Agent {
         }
     }
 
+    /// Passes on an event, and all changes that have arrived behind it. Every host answers each
+    /// roll call, and a review after each answer would be wasted.
+    pub(super) fn take_lock_events(&mut self, first: LockEvent) {
+        let others = std::iter::from_fn(|| self.locks.client.as_mut()?.try_next());
+        for event in std::iter::once(first).chain(others) {
+            self.executor.services.take_lock_event(event);
+        }
+    }
+
     /// Keeps [`Locks::deploy`] up to date.
     pub(super) fn note_deploy_for_locks(&mut self) {
         let services = &self.executor.services;

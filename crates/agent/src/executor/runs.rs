@@ -191,7 +191,7 @@ impl Runs {
                 joined = self.tasks.join_next(), if !self.tasks.is_empty() => {
                     // An aborted task has no result.
                     if let Some(Ok(ended)) = joined {
-                        break vec![ended];
+                        break self.with_other_ended_tasks(ended);
                     }
                 }
             }
@@ -201,6 +201,12 @@ impl Runs {
             self.cancel_tokens.remove(&finished.run);
         }
         ended
+    }
+
+    /// The loop reviews the whole host after each list of results, so it gets all that are there.
+    fn with_other_ended_tasks(&mut self, first: RunEnd) -> Vec<RunEnd> {
+        let others = std::iter::from_fn(|| self.tasks.try_join_next()).flatten();
+        std::iter::once(first).chain(others).collect()
     }
 
     fn start_next_batch(&mut self) {
