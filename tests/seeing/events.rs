@@ -67,6 +67,17 @@ fn each_change_names_its_cause_also_after_a_restart() {
 }
 
 #[test]
+fn repair_after_retry_all_counts_as_drift() {
+    let site = Site::new();
+    let command = "{name: make, shell: /bin/sh, cmd: touch DIR/made, ifcmd: test ! -e DIR/made}";
+    site.write("site.yaml", &format!("graph: site\nresources: {{exec: [{command}]}}\n"));
+    let _agent = start(&site);
+    fs::remove_file(site.path("made")).unwrap();
+    site.ask(&["retry", "--all"]).exits(0);
+    event(&site, ["exec[make]", "changed", "drift"]);
+}
+
+#[test]
 fn stopped_reader_delays_no_run_and_learns_what_it_missed() {
     let site = Site::new();
     site.write("site.yaml", GRAPH);

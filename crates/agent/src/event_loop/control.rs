@@ -37,7 +37,7 @@ impl Agent {
                     |it: &Vertex| !it.resource.acts_each_time() && !it.resource.is_border();
                 let count = self.executor.running.graph.vertices.values().filter(|it| is_check(it));
                 let count = counted(count.count(), "resource");
-                self.executor.rerun_matching(is_check).await;
+                self.executor.rerun(None, is_check).await;
                 drop(reply.send(Ok(json!(format!("checking {count} again")))));
             }
             Control::Pause(mut pause, reply) => {

@@ -74,6 +74,7 @@ use super::event_loop::services::recall_services;
 use super::settings::Settings;
 use super::watch::vertices::Watches;
 use super::watch::{CommandEvents, FileWatcherError, WatchEvent};
+use quorate_base::events::Cause;
 use quorate_base::ident::ResourceId;
 use quorate_base::metrics::Counters;
 use quorate_base::store::follow::FollowEvent;
@@ -456,8 +457,17 @@ impl Executor {
         }
     }
 
-    /// Runs the chosen resources again.
+    /// Runs the chosen resources again, because of the current input.
     pub(super) async fn rerun_matching(&mut self, is_chosen: impl Fn(&Vertex) -> bool) {
+        self.rerun(Some(self.causes.input), is_chosen).await;
+    }
+
+    /// Runs the chosen resources again. Without a `cause`, whatever they find is drift.
+    pub(super) async fn rerun(
+        &mut self,
+        cause: Option<Cause>,
+        is_chosen: impl Fn(&Vertex) -> bool,
+    ) {
         let chosen = self.running.graph.vertices.values().filter(|vertex| is_chosen(vertex));
         let resources: BTreeSet<&ResourceId> = chosen.map(|vertex| &vertex.id).collect();
         let in_engine = self.engine.vertices().map(|vertex| vertex.id);
@@ -465,7 +475,9 @@ impl Executor {
             in_engine.filter(|id| resources.contains(&id.resource)).cloned().collect();
 
         for vertex in vertices {
-            self.causes.set_next_cause(&vertex.resource, self.causes.input);
+            if let Some(cause) = cause {
+                self.causes.set_next_cause(&vertex.resource, cause);
+            }
             // This run is requested, so the brake must not count it as part of a loop.
             self.brake.allow_one_run(&vertex.resource);
             self.feed(Event::Touched(vertex)).await;
