@@ -3,6 +3,7 @@
 //!
 //! A cost is the processor time of the command and of the agent, without that of etcd.
 
+mod services;
 mod sites;
 
 use std::ffi::OsString;
@@ -45,6 +46,7 @@ const ROWS: &Rows<(usize, Measure)> = &[
     ("exports", true, (300, |bench, n| bench.commands(sites::exports, n))),
     ("groupby", true, (300, |bench, n| bench.commands(sites::grouped_exports, n))),
     ("rules", true, (10, |bench, n| bench.commands(sites::rules, n))),
+    ("services", true, (5, services::release)),
     ("explain-memory", true, (300, |bench, n| bench.explain_memory(n))),
     ("export-memory", true, (200, |bench, n| bench.export_memory(n))),
     ("cfengine", true, (100, |bench, n| bench.beside_cfengine(n))),
