@@ -377,7 +377,7 @@ impl Host<'_> {
             Timer::NewOwnRecords | Timer::Publisher => self.publish(),
             Timer::Desired => process.desired.handle_timers(uptime),
             Timer::StoreClock => {
-                process.tracker.add_store_uptime(reaches_store.then_some(STORE_CLOCK_STEP));
+                process.tracker.add_store_uptime(reaches_store.then_some(STORE_CLOCK_STEP), uptime);
                 return self.update_view();
             }
             Timer::ConnectionTimeout => {

@@ -11,6 +11,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
@@ -19,7 +20,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::body_fetcher::Fetching;
 use super::saved_exports::ExportsFile;
-use super::store_clock::StoreClock;
+use super::store_clock::{ClockStep, StoreClock};
 use super::tracker::{OwnRecords, Tracker};
 use super::trust::Verdict;
 use super::{ExportsView, Trust, unix_now};
@@ -99,7 +100,7 @@ impl Follower {
                 (digest, content) = sources.downloads.next() => {
                     tracker.roster.add_body(&digest, content);
                 }
-                uptime = sources.clock.next() => tracker.add_store_uptime(uptime.ok()),
+                step = sources.clock.next() => count_step(&mut tracker, step.ok(), start.elapsed()),
                 () = until(update_due) => {}
                 () = until(save_due) => {}
             }
@@ -197,6 +198,15 @@ impl Follower {
     }
 }
 
+/// Passes a step of the store's clock to the tracker. `None` if the store has not answered in time.
+fn count_step(tracker: &mut Tracker, step: Option<ClockStep>, now: Duration) {
+    // This comes first, because the step could end a grace period that a slow answer extends.
+    if step.is_some_and(|step| step.is_slow) {
+        tracker.used.note_slow_answer(now);
+    }
+    tracker.add_store_uptime(step.map(|step| step.worked), now);
+}
+
 /// When to repeat a save that has failed.
 fn next_save_retry(file: Option<&ExportsFile>, tracker: &Tracker) -> Option<Instant> {
     let due = file?.next_try()?;
@@ -262,6 +272,7 @@ impl Sources {
 
         self.downloads.want(tracker.roster.missing_bodies());
         self.clock.is_precise = tracker.used.has_short_lifetimes();
+        self.clock.shortest_grace = tracker.used.shortest_grace_period();
         self.clock.set_running(tracker.needs_store_clock());
     }
 }

@@ -6,7 +6,7 @@
 //! or this process has stalled before it.
 //!
 //! A short lifetime ends during a stall that is too brief to break a watch. With such exports, the
-//! clock runs all the time, and reports a late answer as an outage.
+//! clock runs all the time. It reports a slow answer, and a late one as an outage.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,13 +16,25 @@ use tokio::time::Instant;
 
 use super::store_timeout::with_timeout;
 use quorate_base::store::{Store, StoreError};
+use quorate_exchange::exports::working_set::PROMPT_MAX;
 
 /// The pause between two requests, and the time that an answer counts for.
 const STEP: Duration = Duration::from_secs(2);
 /// The same for a precise clock.
 const PRECISE_STEP: Duration = Duration::from_millis(500);
-/// A precise step that takes longer shows a stall. The shortest lease survives a stall of 1.3 s.
-const PRECISE_STEP_MAX: Duration = Duration::from_millis(1300);
+/// A precise step ends early with a grace period. This limits the requests if many hosts die.
+const PRECISE_STEP_MIN: Duration = Duration::from_millis(50);
+/// A longer delay of a precise step shows a stall. The clock thus notices every stall of 1.3 s, and
+/// the shortest lease survives all others.
+const PRECISE_DELAY_MAX: Duration = Duration::from_millis(800);
+
+/// A pause after which the store has answered.
+#[derive(Clone, Copy)]
+pub(super) struct ClockStep {
+    pub(super) worked: Duration,
+    /// Whether the store, the network or this host has delayed the answer.
+    pub(super) is_slow: bool,
+}
 
 pub(super) struct StoreClock {
     store: Arc<dyn Store>,
@@ -30,12 +42,14 @@ pub(super) struct StoreClock {
     key: String,
     /// Whether this host uses exports with a short lifetime.
     pub(super) is_precise: bool,
-    request: JoinSet<Result<Duration, StoreError>>,
+    /// The rest of the grace period that ends first.
+    pub(super) shortest_grace: Option<Duration>,
+    request: JoinSet<Result<ClockStep, StoreError>>,
 }
 
 impl StoreClock {
     pub(super) fn new(store: Arc<dyn Store>, key: String) -> Self {
-        StoreClock { store, key, is_precise: false, request: JoinSet::new() }
+        StoreClock { store, key, is_precise: false, shortest_grace: None, request: JoinSet::new() }
     }
 
     /// Starts the next step, or stops the clock.
@@ -47,21 +61,29 @@ impl StoreClock {
             let store = Arc::clone(&self.store);
             let key = self.key.clone();
             let is_precise = self.is_precise;
-            let step = if is_precise { PRECISE_STEP } else { STEP };
+            let pause = self.next_pause();
             self.request.spawn(async move {
                 let start = Instant::now();
-                tokio::time::sleep(step).await;
+                tokio::time::sleep(pause).await;
                 with_timeout(store.keys(&key)).await?;
-                if is_precise && start.elapsed() > PRECISE_STEP_MAX {
+                let delay = start.elapsed().saturating_sub(pause);
+                if is_precise && delay > PRECISE_DELAY_MAX {
                     return Err(StoreError::Unavailable("its answer was late".to_owned()));
                 }
-                Ok(step)
+                Ok(ClockStep { worked: pause, is_slow: delay > PROMPT_MAX })
             });
         }
     }
 
-    /// Waits for the end of a step, and returns how long the store has worked.
-    pub(super) async fn next(&mut self) -> Result<Duration, StoreError> {
+    fn next_pause(&self) -> Duration {
+        if !self.is_precise {
+            return STEP;
+        }
+        self.shortest_grace.unwrap_or(PRECISE_STEP).clamp(PRECISE_STEP_MIN, PRECISE_STEP)
+    }
+
+    /// Waits for the end of a step.
+    pub(super) async fn next(&mut self) -> Result<ClockStep, StoreError> {
         match self.request.join_next().await {
             Some(Ok(step)) => step,
             Some(Err(failure)) => Err(StoreError::Unavailable(failure.to_string())),

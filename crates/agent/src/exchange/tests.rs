@@ -47,6 +47,8 @@ struct Switched {
     refreshed: AtomicUsize,
     /// Whether the content of large exports cannot be read.
     stalls_bodies: AtomicBool,
+    /// How long it takes to list the keys with a prefix.
+    listing_delays: Mutex<BTreeMap<String, Duration>>,
 }
 
 impl Switched {
@@ -72,6 +74,10 @@ impl Store for Switched {
     async fn keys(&self, prefix: &str) -> Result<Snapshot, StoreError> {
         self.check()?;
         self.read.lock().unwrap().push(format!("{prefix}*"));
+        let delay = self.listing_delays.lock().unwrap().get(prefix).copied();
+        if let Some(delay) = delay {
+            sleep(delay).await;
+        }
         self.inner.keys(prefix).await
     }
 

@@ -447,10 +447,10 @@ impl Tracker {
         is_needed && self.started && self.store_works()
     }
 
-    /// Notes how long the store has worked. `None` if it has not answered.
-    pub fn add_store_uptime(&mut self, worked: Option<Duration>) {
+    /// Notes how long the store has worked until `now`. `None` if it has not answered.
+    pub fn add_store_uptime(&mut self, worked: Option<Duration>, now: Duration) {
         match worked {
-            Some(worked) => self.used.count_down_grace_periods(worked),
+            Some(worked) => self.used.count_down_grace_periods(worked, now),
             None => self.has_outage = true,
         }
     }

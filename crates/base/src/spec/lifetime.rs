@@ -50,6 +50,14 @@ impl Lifetime {
         matches!(self, Lifetime::For(seconds) if seconds < Lifetime::CHECKSUM_SECONDS_MIN)
     }
 
+    /// The time between two renewals of the lease of a short lifetime. `None` for other lifetimes.
+    pub fn short_renewal_interval(self) -> Option<Duration> {
+        match self {
+            Lifetime::For(seconds) if self.is_short() => Some(Duration::from_secs(seconds) / 4),
+            _ => None,
+        }
+    }
+
     /// The lifetime as it stands in stored records and their checksums, which has a minimum. Every
     /// version must compute the same checksums.
     #[must_use]

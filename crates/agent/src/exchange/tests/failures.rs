@@ -41,6 +41,12 @@ impl Site {
         *self.store.refused.lock().unwrap() = is_refused.then(|| keys::presence(&host("h1")));
     }
 
+    /// Delays the reads with which a host renews its leases, and with which it checks the store.
+    fn delay(&self, name: &str, milliseconds: u64) {
+        let delay = Duration::from_millis(milliseconds);
+        self.store.listing_delays.lock().unwrap().insert(keys::presence(&host(name)), delay);
+    }
+
     async fn put(&self, key: String, value: Vec<u8>) {
         let then = vec![Op::Put { key, value, lease: None }];
         self.store.inner.txn(Txn { when: vec![], then }).await.unwrap();
@@ -217,16 +223,71 @@ async fn export_with_a_short_lifetime_leaves_in_time() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn shortest_lifetime_drops_a_dead_host_in_five_seconds() {
+async fn dead_host_leaves_soon_after_its_short_lifetime() {
+    for (seconds, latest_ms) in [(2, 2600), (9, 11_400)] {
+        // The host dies at different moments between two renewals.
+        for offset_ms in (0..2500).step_by(170) {
+            let site = Site::new();
+            let one = site.start("h1", &[lasting(seconds)]);
+            sleep(Duration::from_millis(offset_ms / 3)).await;
+            let two = site.start("h2", &[]);
+            shows(&two, &["h1 a 1"]).await;
+            keeps_showing(&two, &["h1 a 1"], 20).await;
+            sleep(Duration::from_millis(offset_ms)).await;
+
+            let took = time_to_leave(one, &two).await;
+            let allowed = Duration::from_secs(seconds)..=Duration::from_millis(latest_ms);
+            assert!(allowed.contains(&took), "{took:?} at offset {offset_ms}");
+        }
+    }
+}
+
+/// Kills the exporting host, and returns how long the collecting host keeps its exports.
+async fn time_to_leave(exporter: ExchangeTasks, collector: &ExchangeTasks) -> Duration {
+    let death = Instant::now();
+    drop(exporter);
+    shows(collector, &[]).await;
+    death.elapsed()
+}
+
+#[tokio::test(start_paused = true)]
+async fn busy_host_may_be_silent_beyond_its_short_lifetime() {
     let site = Site::new();
     let one = site.start("h1", &[lasting(2)]);
     let two = site.start("h2", &[]);
     shows(&two, &["h1 a 1"]).await;
-    keeps_showing(&two, &["h1 a 1"], 100).await;
-    drop(one);
-    keeps_showing(&two, &["h1 a 1"], 3).await;
-    sleep(Duration::from_secs(2)).await;
-    assert_eq!(names(&two.exports.borrow()), [""; 0]);
+    // Both end before the renewal of the presence record, which would be a second slow read.
+    for (delay_ms, seconds) in [(200, 5), (3000, 10)] {
+        site.delay("h1", delay_ms);
+        keeps_showing(&two, &["h1 a 1"], seconds).await;
+    }
+
+    // Once it is punctual again, it goes back to its short lease.
+    site.delay("h1", 0);
+    keeps_showing(&two, &["h1 a 1"], 60).await;
+    assert!(time_to_leave(one, &two).await < Duration::from_secs(3));
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_store_gives_a_short_lifetime_more_time() {
+    // The store becomes slow before the host falls silent, or only when its lease ends.
+    for prompt_ms in [0, 6500] {
+        let site = Site::new();
+        let one = site.start("h1", &[lasting(2)]);
+        let two = site.start("h2", &[]);
+        shows(&two, &["h1 a 1"]).await;
+        let slow_down = async {
+            sleep(Duration::from_millis(prompt_ms)).await;
+            site.delay("h2", 200);
+        };
+        let die = async {
+            keeps_showing(&two, &["h1 a 1"], 5).await;
+            time_to_leave(one, &two).await
+        };
+        let ((), took) = tokio::join!(slow_down, die);
+        let allowed = Duration::from_millis(3500)..Duration::from_secs(7);
+        assert!(allowed.contains(&took), "{took:?} after {prompt_ms} ms");
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -23,6 +23,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use self::grace::GracePeriods;
+pub use self::grace::{BUSY_PERIOD, PROMPT_MAX};
 use super::collector::{AwaitedExport, EarlierVersion};
 use super::records::keys::{self, Key};
 use super::roster::{BodyFilter, Lookup, PublishedExport, Roster};
@@ -292,10 +293,20 @@ impl WorkingSet {
         self.grace_periods.note_outage(now);
     }
 
+    /// Notes that the store has answered slowly. Hosts with a short lifetime then get more time.
+    pub fn note_slow_answer(&mut self, now: Duration) {
+        self.grace_periods.note_slow_answer(now);
+    }
+
+    /// How long the store must still work until the next grace period is over.
+    pub fn shortest_grace_period(&self) -> Option<Duration> {
+        self.grace_periods.shortest()
+    }
+
     /// Counts down the grace periods, and removes the exports whose period is over. No host can
     /// register during an outage, so only the time in which the store was available counts.
-    pub fn count_down_grace_periods(&mut self, store_uptime: Duration) {
-        for address in self.grace_periods.count_down(store_uptime) {
+    pub fn count_down_grace_periods(&mut self, store_uptime: Duration, now: Duration) {
+        for address in self.grace_periods.count_down(store_uptime, now) {
             self.remove(&address);
         }
     }
