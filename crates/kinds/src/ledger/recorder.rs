@@ -17,6 +17,9 @@ use super::{Claim, Deploy, Entries, Entry, Ledger, Part, Revision, SharedOwner};
 use quorate_base::spec::Fields;
 use quorate_machine::resource_state::await_changes;
 
+/// How many written contents the entry of a collected file lists before the older ones are dropped.
+const COLLECTED_CONTENTS_MAX: usize = 8;
+
 /// Returns the *owner* to store in the entry of a part: the resource that manages the part.
 pub type Describer = Box<dyn Fn(&Part) -> SharedOwner + Send + Sync>;
 
@@ -175,6 +178,22 @@ impl ObjectNotes<'_> {
         self.drops_a_written_value |= drops_a_written_value;
     }
 
+    /// Like [`Self::record_write`], for the whole content of a path.
+    ///
+    /// Before an older value is dropped, the file and its directory must be synced. A collected
+    /// file changes often and is urgent, so it drops several values at a time.
+    pub(crate) fn record_content_write(&mut self, part: &Part, current: &str, new: &str) {
+        if self.recorder.is_collected
+            && let Some(draft) = self.load_draft(part)
+            && can_append(&draft.entry.written, new)
+        {
+            draft.entry.written.push(new.to_owned());
+            draft.needs_saving = true;
+        } else {
+            self.record_write(part, Some(current), new);
+        }
+    }
+
     /// Replaces the whole list of written values. The last one is the value that the run writes.
     pub(crate) fn set_written(&mut self, part: &Part, written: Vec<String>) {
         let Some(draft) = self.load_draft(part) else { return };
@@ -236,5 +255,59 @@ impl ObjectNotes<'_> {
         let entry = self.recorder.entry(&Claim::new(self.object, part.clone()))?;
         self.drafts.push(Draft { entry, needs_saving: false });
         self.drafts.last_mut()
+    }
+}
+
+/// Whether `new` can be added to the contents of a collected file without dropping any. A list with
+/// a link or a directory stays short, because its last value must tell the type of the path.
+fn can_append(written: &[String], new: &str) -> bool {
+    let is_digest = |value: &str| value.bytes().all(|byte| byte.is_ascii_hexdigit());
+    written.len() < COLLECTED_CONTENTS_MAX
+        && is_digest(new)
+        && written.iter().all(|value| is_digest(value) && value != new)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ledger::{Owner, digest};
+
+    /// Writes these values one after another. Returns how often that had to wait for the disk, and
+    /// the values that the ledger lists in the end.
+    fn write_all(is_collected: bool, values: &[String]) -> (usize, Vec<String>) {
+        let state = tempfile::tempdir().unwrap();
+        let recorder = Recorder {
+            ledger: Arc::new(Ledger::empty(state.path())),
+            deploy: None,
+            fields: Fields::new(),
+            owner: Box::new(|_| Owner::default().into()),
+            is_collected,
+            may_adopt: false,
+            new_entries: Mutex::default(),
+        };
+        let mut syncs = 0;
+        let mut current = "missing";
+        for value in values {
+            let mut notes = recorder.start_notes("/list");
+            notes.record_original("file", &Part::Existence, false);
+            notes.record_content_write(&Part::Existence, current, value);
+            syncs += usize::from(notes.drops_a_written_value);
+            notes.save().unwrap();
+            current = value;
+        }
+        (syncs, recorder.entry(&Claim::new("/list", Part::Existence)).unwrap().written)
+    }
+
+    #[test]
+    fn collected_file_drops_old_contents_several_at_a_time() {
+        let contents = Vec::from_iter((0..17).map(|number| digest(number.to_string())));
+        assert_eq!(write_all(true, &contents), (2, contents[14..].to_vec()));
+        assert_eq!(write_all(false, &contents), (15, contents[15..].to_vec()));
+    }
+
+    #[test]
+    fn collected_path_forgets_a_link_as_soon_as_any_other() {
+        let values = ["link /target".to_owned(), digest("one"), digest("two")];
+        assert_eq!(write_all(true, &values), (1, values[1..].to_vec()));
     }
 }

@@ -137,7 +137,7 @@ impl Intent<'_> {
         let (now, content) = Snapshot::at(place).map_err(|error| self.unreadable(&error))?;
         notes.record_original(KIND, &part, &now);
         let Some(new) = &self.new else { return notes.save() };
-        notes.record_write(&part, Some(&now.token()), new);
+        notes.record_content_write(&part, &now.token(), new);
         notes.save()?;
         if let (false, Snapshot::File { sha256, .. }) = (is_ours, &now)
             && let Some(entry) = notes.get(&part)
