@@ -743,6 +743,30 @@ async fn report_of_a_deploy_waits_for_the_lease_of_an_export() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn changed_export_overtakes_the_report_of_a_busy_host() {
+    let site = Site::new();
+    let one = site.start("h1", &[published("a", "1")]);
+    one.convergence.send_replace(Some(ConvergenceRecord::new(1, "e", true)));
+    site.wait_for_records(|records| records.contains_key(&host("h1"))).await;
+    let before = site.store.tried.lock().unwrap().len();
+
+    // The host is busy with a new graph, whose export waits for a resource.
+    one.convergence.send_replace(Some(ConvergenceRecord::new(2, "e", false)));
+    sleep(Duration::from_millis(5)).await;
+    one.publish.send_replace(Some(vec![published("a", "2")]));
+    site.wait_for_records(|records| !records[&host("h1")].converged).await;
+
+    let tried = site.store.tried.lock().unwrap();
+    let first_write = |wanted: String| {
+        let is_wanted = |op: &Op| matches!(op, Op::Put { key, .. } if *key == wanted);
+        tried[before..].iter().position(|txn| txn.then.iter().any(is_wanted)).unwrap()
+    };
+    let export = first_write(keys::publisher(&host("h1")));
+    let report = first_write(keys::convergence(&host("h1")));
+    assert!(export < report);
+}
+
+#[tokio::test(start_paused = true)]
 async fn unchanged_exports_cause_no_store_calls() {
     let site = Site::new();
     let all: Vec<WantedExport> = (0..300).map(|at| published(&format!("f{at}"), "1")).collect();

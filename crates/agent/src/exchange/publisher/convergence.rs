@@ -24,6 +24,9 @@ const CONVERGENCE_DELAY: Duration = Duration::from_millis(200);
 /// for the record that has them all. So the time between two writes starts at this value, and
 /// doubles until it reaches [`CONVERGENCE_INTERVAL`].
 const FIRST_INTERVAL_AFTER_DEPLOY: Duration = Duration::from_millis(40);
+/// The same wait if the cause is on this host. It lets a changed export overtake the record, whose
+/// write would otherwise hold that export up.
+const LOCAL_BUSY_DELAY: Duration = Duration::from_millis(20);
 
 /// The last record that this host wrote, and the change that waits to be written.
 #[derive(Default)]
@@ -96,9 +99,9 @@ impl ConvergenceState {
         {
             // A new deploy or a changed export can make all hosts busy at once, and most of them
             // converge again quickly. A delay spares the store a burst of needless writes. Any
-            // other cause is probably on this host, and is reported immediately.
+            // other cause is probably on this host, and is reported almost at once.
             let has_shared_cause = has_new_deploy || previous.exports != record.exports;
-            if has_shared_cause { busy_since + CONVERGENCE_DELAY } else { now }
+            busy_since + if has_shared_cause { CONVERGENCE_DELAY } else { LOCAL_BUSY_DELAY }
         } else if let Some(since) = self.awaits_lease_since
             && now < since + CONVERGENCE_INTERVAL
             && record.converged
