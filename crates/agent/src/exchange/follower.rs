@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -36,6 +36,8 @@ use quorate_template::matching::ThisHost;
 
 /// The capacity of the shared queue of events. Each followed prefix also has its own queue.
 const EVENT_QUEUE_SIZE: usize = 16;
+/// How long the first half of a change waits for the second, before the agent hears of it.
+const SECOND_HALF_WAIT: Duration = Duration::from_millis(20);
 
 /// The task that watches the store, with its channels to the rest of the agent.
 pub(super) struct Follower {
@@ -80,9 +82,7 @@ impl Follower {
                 () = cancel.cancelled() => break,
                 // The changes that have arrived during the last disk sync share the next one.
                 _ = sources.queue.recv_many(&mut sources.batch, EVENT_QUEUE_SIZE) => {
-                    for WatchEvent { watch, event } in sources.batch.drain(..) {
-                        tracker.handle_watch_event(watch, event, self.store.identity());
-                    }
+                    sources.pass_whole_change(&mut tracker, &*self.store).await;
                 }
                 Some(event) = async { sources.ack_requests.as_mut()?.recv().await } => {
                     tracker.handle_ack_requests(&acks::deployer_prefix(), &event);
@@ -252,6 +252,26 @@ impl Sources {
             verdicts: trust.subscribe(),
             downloads: Fetching::new(store.clone()),
             clock: StoreClock::new(store.clone(), keys::presence(&me.host)),
+        }
+    }
+
+    /// Passes the events in `batch` to the tracker.
+    ///
+    /// A host's records and their summary come through different watches. Either alone changes no
+    /// export, but would make the agent plan its graph. So this waits a moment for the other one.
+    async fn pass_whole_change(&mut self, tracker: &mut Tracker, store: &dyn Store) {
+        let incomplete_before = tracker.roster.incomplete_hosts().count();
+        self.pass_batch(tracker, store);
+        if tracker.roster.incomplete_hosts().count() > incomplete_before {
+            let next_events = self.queue.recv_many(&mut self.batch, EVENT_QUEUE_SIZE);
+            timeout(SECOND_HALF_WAIT, next_events).await.ok();
+            self.pass_batch(tracker, store);
+        }
+    }
+
+    fn pass_batch(&mut self, tracker: &mut Tracker, store: &dyn Store) {
+        for WatchEvent { watch, event } in self.batch.drain(..) {
+            tracker.handle_watch_event(watch, event, store.identity());
         }
     }
 
