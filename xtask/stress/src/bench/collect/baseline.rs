@@ -9,11 +9,8 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 
 use super::HostTimes;
-use super::members::Client;
+use super::members::{Client, Members};
 use crate::processes::agent::PATIENCE;
-
-/// Pause before the next value is exported, so that all hosts can process the previous value.
-pub(super) const GAP: Duration = Duration::from_millis(20);
 
 /// What a watching client syncs to the disk before its file has the new value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,14 +51,24 @@ impl Output {
     }
 }
 
-/// Returns how long each of the clients `to` took to write each change.
+/// The changes that the agents have got, and that the plain clients get too.
+#[derive(Clone, Copy)]
+pub(super) struct Changes {
+    pub(super) watchers: usize,
+    pub(super) rounds: u32,
+    /// The pause before each change. A machine that has rested is slower, so both sides need it.
+    pub(super) gap: Duration,
+}
+
+/// Returns how long each watching client took to write each change.
 pub(super) fn raw(
-    from: &Client,
-    to: &[Client],
+    members: &Members,
     folder: &Path,
-    rounds: u32,
+    Changes { watchers, rounds, gap }: Changes,
     syncs: Syncs,
 ) -> anyhow::Result<HostTimes> {
+    let from = members.client(0);
+    let to: Vec<Client> = (0..watchers).map(|n| members.client(n + 1)).collect();
     // The watches of an earlier baseline are still open, so each has its own key and files.
     let key = format!("/raw/{syncs:?}/");
     let folder = folder.join(format!("{syncs:?}"));
@@ -73,7 +80,7 @@ pub(super) fn raw(
 
     let mut times = HostTimes::default();
     for round in 0..rounds {
-        std::thread::sleep(GAP);
+        std::thread::sleep(gap);
         let began = Instant::now();
         from.write(&key, &round.to_string())?;
         let took = all.iter().map(|moments| {

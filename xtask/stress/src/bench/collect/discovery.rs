@@ -1,5 +1,6 @@
 //! Measures how soon three lists follow a backend that changes, closes its port, and dies. Consul
 //! gets the same task if it is installed. Both check once a second, and the first failure counts.
+//! A change also has plain etcd clients as its baseline.
 
 use std::fs;
 use std::net::TcpListener;
@@ -11,6 +12,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use nix::poll::{PollFd, PollFlags, poll};
 
+use super::baseline::{Changes, Syncs, raw};
 use super::consul::{self, Consul};
 use super::{Bench, percentiles, rank};
 use crate::bench::file_events::Files;
@@ -19,6 +21,7 @@ use crate::processes::agent::Agent;
 use crate::processes::free_port;
 
 pub(super) const LISTS: usize = 3;
+const CHANGE_ROW: &str = "discovery change";
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const INTERVAL_SAMPLES: u32 = 9;
 const CHECK_TIMEOUT_MS: u16 = 30_000;
@@ -87,7 +90,7 @@ struct Times {
 impl Times {
     fn rows(&self) -> [(&'static str, &[Duration]); 4] {
         [
-            ("discovery change", &self.change),
+            (CHANGE_ROW, &self.change),
             ("discovery closed port", &self.closed_port),
             ("discovery failed check", &self.failed_check),
             ("discovery dead host", &self.dead_host),
@@ -97,6 +100,7 @@ impl Times {
 
 pub(super) fn beside_consul(bench: &mut Bench) -> anyhow::Result<()> {
     let ours = of_agents(bench)?;
+    let (journal_only, with_file_sync) = of_plain_clients(bench)?;
     let mut theirs = None;
     if which::which(consul::PROGRAM).is_ok() {
         let folder = bench.folder.join(consul::PROGRAM);
@@ -108,6 +112,11 @@ pub(super) fn beside_consul(bench: &mut Bench) -> anyhow::Result<()> {
 
     for (at, (scenario, times)) in ours.rows().into_iter().enumerate() {
         let mut row = median_row(scenario, times)?;
+        if scenario == CHANGE_ROW {
+            row.limit = Some(journal_only);
+            let baseline = table::number(with_file_sync);
+            row.also = format!("baseline if it syncs the file too: {baseline} ms; {}", row.also);
+        }
         if let Some(theirs) = &theirs {
             row.peer = Some((consul::PROGRAM, rank(theirs.rows()[at].1, 50)?));
         }
@@ -147,6 +156,15 @@ fn of_agents(bench: &Bench) -> anyhow::Result<Times> {
     let mut backend = bench.agent(&seeds, &folder, "backend");
     backend.graph("graph: backend\nresources: {}\n")?;
     measure(&mut backend, lists, bench.rounds)
+}
+
+/// The median time in milliseconds until plain etcd clients have written all lists: if they sync a
+/// journal, and if they sync the list too.
+fn of_plain_clients(bench: &Bench) -> anyhow::Result<(f64, f64)> {
+    let (members, folder) = bench.members()?;
+    let changes = Changes { watchers: LISTS, rounds: bench.rounds, gap: CHANGE_GAP };
+    let median = |syncs| rank(&raw(&members, &folder, changes, syncs)?.last(), 50);
+    Ok((median(Syncs::Journal)?, median(Syncs::JournalAndFile)?))
 }
 
 fn measure(backend: &mut dyn Backend, lists: Vec<PathBuf>, rounds: u32) -> anyhow::Result<Times> {

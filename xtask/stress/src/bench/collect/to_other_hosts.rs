@@ -6,12 +6,13 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use super::baseline::{GAP, Syncs, raw};
-use super::members::Client;
+use super::baseline::{Changes, Syncs, raw};
 use super::{Bench, HostTimes, rank};
 use crate::bench::file_events::Files;
 use crate::bench::table::number;
 
+/// Pause before the next value is exported, so that all hosts can process the previous value.
+const GAP: Duration = Duration::from_millis(20);
 /// The benchmark pauses between two edits of the export. The pause is this duration multiplied by
 /// the number of collecting agents. For example, 100 agents give a pause of 1.1 s. The pause is
 /// never shorter than [`GAP`].
@@ -50,8 +51,9 @@ pub(super) fn to_other_hosts(bench: &mut Bench) -> anyhow::Result<()> {
         let files = Files::new(files.collect())?;
         files.until_all_hold("first", Instant::now())?;
         let (mut times, before) = (HostTimes::default(), members.sent()?);
+        let gap = GAP.max(GAP_EACH * u32::try_from(count)?);
         for round in 0..bench.rounds {
-            std::thread::sleep(GAP.max(GAP_EACH * u32::try_from(count)?));
+            std::thread::sleep(gap);
             let text = format!("value {round}");
             let began = Instant::now();
             exporter.graph(&exports(&text))?;
@@ -61,10 +63,8 @@ pub(super) fn to_other_hosts(bench: &mut Bench) -> anyhow::Result<()> {
         // Stop the agents before measuring the baseline. Their lease renewals would put extra load
         // on etcd.
         drop((exporter, all));
-        let baseline = |syncs: Syncs| {
-            let watches: Vec<Client> = (0..count).map(|n| members.client(n + 1)).collect();
-            raw(&members.client(0), &watches, &folder.join("raw"), bench.rounds, syncs)
-        };
+        let changes = Changes { watchers: count, rounds: bench.rounds, gap };
+        let baseline = |syncs: Syncs| raw(&members, &folder.join("raw"), changes, syncs);
         let plain = rank(&baseline(Syncs::Nothing)?.each(), 50)?;
         let limit = baseline(Syncs::Journal)?;
         let like_agent = rank(&baseline(Syncs::JournalAndFile)?.each(), 50)?;
