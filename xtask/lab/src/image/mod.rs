@@ -306,6 +306,7 @@ async fn etcd_of(given: &Given, ui: &Ui) -> anyhow::Result<PathBuf> {
 
 /// Loads the image if the engine does not have it. Then removes old images that no node uses.
 pub async fn ensure(engine: &Engine, image: &mut Prepared, ui: &Ui) -> anyhow::Result<Loaded> {
+    old::keep(&image.tag);
     if let Some(size) = engine.image_size(&image.tag).await? {
         return Ok(Loaded { size, fresh: false });
     }

@@ -1,8 +1,9 @@
 //! Removes images that no node runs any more. They would otherwise pile up, because each change of
 //! the agent creates a new image. The two newest unused images are kept, and so are images that a
-//! user has tagged.
+//! user has tagged. A command also keeps each image that it has needed itself.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, PoisonError};
 
 use super::archive::IMAGE_KEY;
 use super::stamp;
@@ -18,6 +19,19 @@ const LOADED: &str = "loaded.json";
 const LOADED_MAX: usize = 200;
 /// The names, without tags, of the images that this toolkit builds.
 const NAMES: [&str; 4] = [NODE_IMAGE, DEBIAN_IMAGE, TOOLS_IMAGE, LOCAL_IMAGE];
+
+/// The tags of the images that this process has needed. The chapters of a book take turns with more
+/// than [`KEPT`] images, and one of them may be about to create its nodes.
+static NEEDED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+
+/// Makes sure that this process does not remove the image when it loads another one.
+pub(super) fn keep(tag: &str) {
+    NEEDED.lock().unwrap_or_else(PoisonError::into_inner).insert(tag.to_owned());
+}
+
+fn is_needed(tag: &str) -> bool {
+    NEEDED.lock().unwrap_or_else(PoisonError::into_inner).contains(tag)
+}
 
 /// Returns the tags of the images that can be removed: node images and helper images that no
 /// container uses. The newest unused images of each kind are kept. [`KEPT`] says how many.
@@ -41,15 +55,15 @@ pub(crate) async fn tags(engine: &Engine) -> Answer<Vec<String>> {
     Ok(old(&images, &engine.containers().await?))
 }
 
-/// Removes old images, except the image with the tag `new`. Ignores errors, because `cluster gc`
-/// tries again and reports them.
+/// Removes old images, after the image with the tag `new` was loaded. Ignores errors, because
+/// `cluster gc` tries again and reports them.
 pub(super) async fn remove(engine: &Engine, new: &str) {
     let mut loaded: Vec<String> = stamp::read(LOADED).unwrap_or_default();
     loaded.push(new.to_owned());
     loaded.drain(..loaded.len().saturating_sub(LOADED_MAX));
     stamp::write(LOADED, &loaded);
 
-    for tag in tags(engine).await.unwrap_or_default().iter().filter(|tag| *tag != new) {
+    for tag in tags(engine).await.unwrap_or_default().iter().filter(|tag| !is_needed(tag)) {
         drop(engine.remove_image(tag).await);
     }
 }
