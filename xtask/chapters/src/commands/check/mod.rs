@@ -58,7 +58,7 @@ pub fn run(
     }
     trial::prepare(project, pages, options)?;
 
-    let check = Check::new(project, pages, options)?;
+    let check = Check::new(project, pages, options, is_whole_book)?;
     let (trials, passed_on_retry) =
         second_try::run_rounds(pages, options, &|page| check.check_chapter(page))?;
 
@@ -101,18 +101,23 @@ struct Check<'a> {
     /// Whether each chapter is compared from its first block to its last.
     has_all_blocks: bool,
     /// The features of this machine. They are probed only if a chapter needs one.
-    machine: Machine,
+    machine: Option<Machine>,
     /// The digest of the toolkit's program, which is part of the cache key.
     toolkit_digest: String,
-    /// Collects the versions of the programs on the nodes.
-    stamp: Mutex<Stamp>,
+    /// Collects the versions of the programs on the nodes. Only a whole book gets a stamp.
+    stamp: Option<Mutex<Stamp>>,
 }
 
 impl<'a> Check<'a> {
-    fn new(project: &'a Project, pages: &[Page], options: &'a Options) -> anyhow::Result<Self> {
-        let stamp = if project.is_book() { stamp::begin(project) } else { Stamp::default() };
+    fn new(
+        project: &'a Project,
+        pages: &[Page],
+        options: &'a Options,
+        is_whole_book: bool,
+    ) -> anyhow::Result<Self> {
+        let stamp = is_whole_book.then(|| Mutex::new(stamp::begin(project)));
         let has_needs = pages.iter().any(|page| !needed_features(page).is_empty());
-        let machine = if has_needs { requirements::probe_machine()? } else { Machine::default() };
+        let machine = has_needs.then(requirements::probe_machine).transpose()?;
         let toolkit = match &lab::surroundings::get().toolkit {
             Some(program) if project.is_book() => fs::read(program)?,
             _ => Vec::new(),
@@ -124,7 +129,7 @@ impl<'a> Check<'a> {
             has_all_blocks: options.block.is_none() && options.from_block.is_none(),
             machine,
             toolkit_digest: document::sum(&toolkit),
-            stamp: Mutex::new(stamp),
+            stamp,
         })
     }
 
@@ -160,7 +165,8 @@ impl<'a> Check<'a> {
             note(options, &format!("chapter {}  unchanged since it last passed", chapter.name));
             return Ok(trial);
         }
-        if let Some(why) = missing_feature(page, &self.machine) {
+        if let Some(why) = self.machine.as_ref().and_then(|machine| missing_feature(page, machine))
+        {
             note(options, &format!("chapter {}  not run here: {why}", chapter.name));
             return Ok(Trial { missing_feature: Some(why), ..Trial::not_run(page) });
         }
@@ -214,8 +220,10 @@ impl<'a> Check<'a> {
         let policy = Policy { stop, is_strict, ..Policy::default() };
 
         let mut result = trial::run(project, page, options, &policy, |cluster| {
-            if chapter.header.needs_toolkit() {
-                let mut stamp = self.stamp.lock().unwrap_or_else(PoisonError::into_inner);
+            if let Some(stamp) = &self.stamp
+                && chapter.header.needs_toolkit()
+            {
+                let mut stamp = stamp.lock().unwrap_or_else(PoisonError::into_inner);
                 stamp::add_versions(&mut stamp, cluster);
             }
             Ok(())
@@ -251,9 +259,12 @@ impl<'a> Check<'a> {
         // chapter has started no nodes, so its versions would be missing.
         let is_stamp_complete =
             !self.project.is_own() || trials.iter().all(|trial| !trial.is_cached);
-        if have_all_passed && errors.is_empty() && is_stamp_complete {
-            let stamp = self.stamp.into_inner().unwrap_or_else(PoisonError::into_inner);
-            stamp::finish(self.project, stamp, trials)?;
+        let deserves_stamp = have_all_passed && errors.is_empty() && is_stamp_complete;
+        if let Some(stamp) = self.stamp
+            && deserves_stamp
+        {
+            let stamp = stamp.into_inner().unwrap_or_else(PoisonError::into_inner);
+            stamp::finish(self.project, stamp, trials, self.machine)?;
         }
         Ok(errors.is_empty())
     }

@@ -9,7 +9,8 @@ use crate::commands::trial::Trial;
 use crate::document::Action;
 use crate::project::provenance::{self, Stamp};
 use crate::project::{Page, Project, git};
-use crate::run::{Cluster, requirements};
+use crate::run::Cluster;
+use crate::run::requirements::{self, Machine};
 use lab::project::{FIND_AGENT, VERSION};
 
 /// The programs in the nodes: name, path, and the command that prints the version.
@@ -60,11 +61,17 @@ fn version_in(lines: &[String]) -> Option<String> {
 }
 
 /// Adds the results of the chapters to `stamp`, and writes the provenance file. A [`Stamp`] records
-/// when, where and with which programs the book was verified.
-pub(crate) fn finish(project: &Project, mut stamp: Stamp, all: &[Trial]) -> anyhow::Result<()> {
+/// when, where and with which programs the book was verified. `probed` has the features of this
+/// machine, if the check has needed them before.
+pub(crate) fn finish(
+    project: &Project,
+    mut stamp: Stamp,
+    all: &[Trial],
+    probed: Option<Machine>,
+) -> anyhow::Result<()> {
     stamp.ended = now();
     if all.iter().any(|trial| trial.page.chapter.header.needs_toolkit()) {
-        let machine = requirements::probe_machine()?;
+        let machine = probed.map_or_else(requirements::probe_machine, Ok)?;
         stamp.versions.extend(machine.engine().map(|text| ("engine".to_owned(), text.to_owned())));
         stamp.faults = machine.faults();
         stamp.image = lab::image_key()?;
