@@ -188,7 +188,7 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Verb::Convert(args) => convert::run(&args, &project),
         Verb::Check(Selection { paths, options }) => {
             let project = open(&paths)?;
-            let chosen = select::chosen(&select::pages(&project, &[])?, &options)?;
+            let chosen = select::to_run(&project, &options)?;
             check::run(&project, &chosen, &options, options.chapter.is_empty())
         }
         Verb::Accept { selection, manner } => {

@@ -135,7 +135,7 @@ pub(crate) fn run(args: Args, program: &clap::Command) -> anyhow::Result<ExitCod
     match args.verb {
         Verb::Check(Selection { paths, options }) => {
             let project = open(&paths)?;
-            let chosen = select::chosen(&select::pages(&project, &options.chapter)?, &options)?;
+            let chosen = select::to_run(&project, &options)?;
             // Other books may describe programs whose commands and flags the toolkit does not know.
             if project.is_own() {
                 check_prose(&chosen, &[], program)?;

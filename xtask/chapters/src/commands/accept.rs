@@ -53,7 +53,7 @@ impl Manner {
 /// Runs chapters, shows the differences, and writes the new output into each chapter's text and
 /// record file.
 pub fn run(project: &Project, options: &Options, manner: Manner) -> anyhow::Result<ExitCode> {
-    let mut pages = select::chosen(&select::pages(project, &options.chapter)?, options)?;
+    let mut pages = select::to_run(project, options)?;
     for Page { chapter, .. } in &mut pages {
         chapter.is_recorded |= project.is_book() && chapter.header.making != Making::Nothing;
         if manner.hidden {

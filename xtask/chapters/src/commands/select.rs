@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use super::{parallel, report};
-use crate::document::problem;
-use crate::project::{Page, Project, documents, examples, page_files};
+use crate::document::{Problem, problem};
+use crate::project::{Page, Project, documents, examples, page_files, records};
 use lab::paths::Exit;
 
 /// Which chapters to run, and how to report the results.
@@ -88,6 +88,37 @@ pub fn pages(project: &Project, names: &[String]) -> anyhow::Result<Vec<Page>> {
         pages.push(examples::load(project, name)?);
     }
     Ok(pages)
+}
+
+/// Reads all pages of a project, and returns those that `check` or `accept` should run.
+pub fn to_run(project: &Project, options: &Options) -> anyhow::Result<Vec<Page>> {
+    let all = pages(project, &options.chapter)?;
+    let chosen = chosen(&all, options)?;
+    if project.is_book() {
+        check_scopes(project, &all)?;
+    }
+    Ok(chosen)
+}
+
+/// Reports the rules whose `scope` names no chapter or block.
+fn check_scopes(project: &Project, pages: &[Page]) -> anyhow::Result<()> {
+    let rules = records::rules(project)?;
+    let mut outside_book = Vec::new();
+    for name in examples::outside_book(project)? {
+        outside_book.push(examples::load(project, &name)?);
+    }
+
+    let pages = pages.iter().chain(&outside_book);
+    let ids = pages.clone().flat_map(|page| &page.chapter.blocks).filter_map(|it| it.id.as_deref());
+    let known: Vec<&str> = pages.map(|page| page.chapter.name.as_str()).chain(ids).collect();
+    let text = records::rules_text(project)?.unwrap_or_default();
+    let unknown = |(_, scope): (&str, &str)| {
+        let line = text.lines().position(|line| line.contains("scope") && line.contains(scope));
+        let file = project.inside("redactions.toml").into();
+        Problem::unknown(problem::At { file, line: line.unwrap_or(0) + 1 }, "scope", scope, &known)
+    };
+    let wrong = rules.scoped().filter(|(_, scope)| !known.contains(scope));
+    problem::refuse(&wrong.map(unknown).collect::<Vec<_>>())
 }
 
 /// Selects the pages to run according to the options. Unknown names are errors.

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use super::narrator::Narrator;
 use super::report::note;
 use super::select::Options;
-use crate::document::{self, Block, Chapter, Making, Problem, problem};
+use crate::document::{self, Block, Chapter, Making, problem};
 use crate::judge::{Drift, Policy, Verdict};
-use crate::project::{Page, Project, checked, examples, git, inputs, records};
+use crate::project::{Page, Project, checked, examples, git, inputs};
 use crate::record::check::Circumstances;
 use crate::record::{BlockResult, ChapterResult, software};
 use crate::run::{self, Cluster, Real, RunOptions, requirements};
@@ -214,10 +214,8 @@ pub(crate) fn prepare(project: &Project, pages: &[Page], options: &Options) -> a
         let at = pages.first().map(|page| format!("{}:1: ", problem::printable(&page.path)));
         return Err(Exit::error(Exit::FAILED, at.unwrap_or_default() + text));
     }
-    if project.is_book() {
-        let all = examples::with_book(project)?;
-        check_any_header(project, &all)?;
-        check_scopes(project, &all)?;
+    if project.is_book() && !pages.iter().any(has_header) {
+        check_any_header(project)?;
     }
     let has_packages = |page: &Page| {
         page.chapter.header.machines.as_ref().is_some_and(|machines| machines.image.is_none())
@@ -228,9 +226,13 @@ pub(crate) fn prepare(project: &Project, pages: &[Page], options: &Options) -> a
     Ok(())
 }
 
+fn has_header(page: &Page) -> bool {
+    page.chapter.header.making != Making::Nothing
+}
+
 /// Says how to start, if no page of a book has a header yet.
-fn check_any_header(project: &Project, pages: &[Page]) -> anyhow::Result<()> {
-    if pages.iter().any(|page| page.chapter.header.making != Making::Nothing) {
+fn check_any_header(project: &Project) -> anyhow::Result<()> {
+    if examples::with_book(project)?.iter().any(has_header) {
         return Ok(());
     }
 
@@ -241,19 +243,4 @@ fn check_any_header(project: &Project, pages: &[Page]) -> anyhow::Result<()> {
         format!("{} draft {}", lab::surroundings::Hint::Book, short.unwrap_or(&sources).display());
     let text = format!("no page has a header, so nothing would run; start with `{draft}`");
     Err(Exit::error(Exit::FAILED, problem::printable(&text)))
-}
-
-/// Reports the rules whose `scope` names no chapter or block.
-fn check_scopes(project: &Project, pages: &[Page]) -> anyhow::Result<()> {
-    let rules = records::rules(project)?;
-    let ids = pages.iter().flat_map(|page| &page.chapter.blocks).filter_map(|it| it.id.as_deref());
-    let known: Vec<&str> = pages.iter().map(|page| page.chapter.name.as_str()).chain(ids).collect();
-    let text = records::rules_text(project)?.unwrap_or_default();
-    let unknown = |(_, scope): (&str, &str)| {
-        let line = text.lines().position(|line| line.contains("scope") && line.contains(scope));
-        let file = project.inside("redactions.toml").into();
-        Problem::unknown(problem::At { file, line: line.unwrap_or(0) + 1 }, "scope", scope, &known)
-    };
-    let wrong = rules.scoped().filter(|(_, scope)| !known.contains(scope));
-    problem::refuse(&wrong.map(unknown).collect::<Vec<_>>())
 }
