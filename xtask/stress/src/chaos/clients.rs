@@ -7,10 +7,10 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use serde_json::{Value, json};
+use etcd_client::{Compare, CompareOp, GetOptions, KeyValue, ResponseHeader, Txn, TxnOp};
 
 use super::history::{Act, Op};
-use crate::processes::gateway::{Gateway, decode, encode, number, range};
+use crate::processes::member::Member;
 
 /// Time limit for a response. A leader election takes longer than this limit. So during an
 /// election, a client stops waiting and tries other nodes.
@@ -37,7 +37,7 @@ enum Kind {
 /// Sends requests to the nodes' etcd members and records the responses.
 pub(super) struct Store {
     /// The etcd members of h1, h2 and so on.
-    nodes: Vec<Gateway>,
+    nodes: Vec<Member>,
     start: Instant,
     ops: Mutex<Vec<Op>>,
 }
@@ -48,15 +48,8 @@ pub(super) struct Work {
     clients: Vec<JoinHandle<()>>,
 }
 
-/// A response from etcd, with its revision and cluster ID.
-struct Answer {
-    body: Value,
-    revision: u64,
-    cluster: u64,
-}
-
 impl Store {
-    pub(super) fn new(nodes: Vec<Gateway>) -> Arc<Store> {
+    pub(super) fn new(nodes: Vec<Member>) -> Arc<Store> {
         Arc::new(Store { nodes, start: Instant::now(), ops: Mutex::default() })
     }
 
@@ -98,39 +91,35 @@ impl Store {
 
     fn put(&self, node: usize, writer: u8, number: u64) -> anyhow::Result<()> {
         let key = format!("{WRITTEN}{writer}/{number:08}");
-        let body = json!({"key": encode(key), "value": encode("x")});
         let begin = self.now();
-        let answer = self.ask(node, "/v3/kv/put", &body, ANSWER)?;
-        self.note(node, begin, Act::Put { writer, number }, &answer);
-        Ok(())
+        let answer = self.member(node)?.ask(ANSWER, async |etcd| etcd.put(key, "x", None).await)?;
+        self.note(node, begin, Act::Put { writer, number }, answer.header())
     }
 
     fn swap(&self, node: usize) -> anyhow::Result<()> {
         let (value, modified) = self.read(node, ANSWER)?;
         let to = value + 1;
-        let key = encode(COUNTER);
-        let put = json!({"request_put": {"key": key, "value": encode(to.to_string())}});
-        let same = json!({"key": key, "target": "MOD", "result": "EQUAL",
-                          "mod_revision": modified.to_string()});
-        let body = json!({"compare": [same], "success": [put]});
+        let unchanged = Compare::mod_revision(COUNTER, CompareOp::Equal, modified);
+        let swap =
+            Txn::new().when([unchanged]).and_then([TxnOp::put(COUNTER, to.to_string(), None)]);
         let begin = self.now();
-        let answer = self.ask(node, "/v3/kv/txn", &body, ANSWER)?;
-        if answer.body["succeeded"] == true {
-            self.note(node, begin, Act::Swap { to }, &answer);
+        let answer = self.member(node)?.ask(ANSWER, async |etcd| etcd.txn(swap).await)?;
+        if answer.succeeded() {
+            self.note(node, begin, Act::Swap { to }, answer.header())?;
         }
         Ok(())
     }
 
     /// Reads the counter that the clients increment. Returns the counter's value, and the revision
     /// at which that value was written.
-    fn read(&self, node: usize, within: Duration) -> anyhow::Result<(u64, u64)> {
+    fn read(&self, node: usize, within: Duration) -> anyhow::Result<(u64, i64)> {
         let begin = self.now();
-        let body = json!({"key": encode(COUNTER)});
-        let answer = self.ask(node, "/v3/kv/range", &body, within)?;
-        let pair = &answer.body["kvs"][0];
-        let value = decode(&pair["value"]).map_or(Ok(0), |text| text.parse())?;
-        let modified = number(&pair["mod_revision"]).unwrap_or(0);
-        self.note(node, begin, Act::Read { value }, &answer);
+        let answer = self.member(node)?.ask(within, async |etcd| etcd.get(COUNTER, None).await)?;
+        let (value, modified) = match answer.kvs().first() {
+            Some(pair) => (pair.value_str()?.parse()?, pair.mod_revision()),
+            None => (0, 0),
+        };
+        self.note(node, begin, Act::Read { value }, answer.header())?;
         Ok((value, modified))
     }
 
@@ -150,41 +139,39 @@ impl Store {
 
     fn kept_by(&self, node: usize) -> anyhow::Result<(BTreeSet<(u8, u64)>, u64)> {
         let (counter, _) = self.read(node, LAST)?;
-        let mut body = range(WRITTEN);
-        body["keys_only"] = json!(true);
-        let answer = self.ask(node, "/v3/kv/range", &body, LAST)?;
-        let pairs = answer.body["kvs"].as_array().into_iter().flatten();
-        let read = |pair: &Value| -> Option<(u8, u64)> {
-            let key = decode(&pair["key"])?;
-            let (writer, number) = key.strip_prefix(WRITTEN)?.split_once('/')?;
+        let options = GetOptions::new().with_prefix().with_keys_only();
+        let answer = self.member(node)?.ask(LAST, async |etcd| {
+            // The keys of a long run exceed gRPC's default limit for a message.
+            etcd.kv_client().max_decoding_message_size(usize::MAX).get(WRITTEN, Some(options)).await
+        })?;
+        let read = |pair: &KeyValue| -> Option<(u8, u64)> {
+            let (writer, number) = pair.key_str().ok()?.strip_prefix(WRITTEN)?.split_once('/')?;
             Some((writer.parse().ok()?, number.parse().ok()?))
         };
-        Ok((pairs.filter_map(read).collect(), counter))
+        Ok((answer.kvs().iter().filter_map(read).collect(), counter))
+    }
+
+    fn member(&self, node: usize) -> anyhow::Result<&Member> {
+        self.nodes.get(node).context("no such node")
     }
 
     fn now(&self) -> u64 {
         u64::try_from(self.start.elapsed().as_micros()).unwrap_or(u64::MAX)
     }
 
-    fn note(&self, node: usize, begin: u64, act: Act, answer: &Answer) {
-        let node = u8::try_from(node + 1).unwrap_or(u8::MAX);
-        let (revision, cluster) = (answer.revision, answer.cluster);
-        let op = Op { begin, end: self.now(), node, act, revision, cluster };
-        self.ops.lock().unwrap_or_else(PoisonError::into_inner).push(op);
-    }
-
-    fn ask(
+    fn note(
         &self,
         node: usize,
-        path: &str,
-        body: &Value,
-        within: Duration,
-    ) -> anyhow::Result<Answer> {
-        let body = self.nodes.get(node).context("no such node")?.ask(path, body, within)?;
-        let header = &body["header"];
-        let revision = number(&header["revision"]).context("the response has no revision")?;
-        let cluster = number(&header["cluster_id"]).context("the response has no cluster ID")?;
-        Ok(Answer { revision, cluster, body })
+        begin: u64,
+        act: Act,
+        header: Option<&ResponseHeader>,
+    ) -> anyhow::Result<()> {
+        let header = header.context("the response has no header")?;
+        let node = u8::try_from(node + 1).unwrap_or(u8::MAX);
+        let (revision, cluster) = (header.revision().try_into()?, header.cluster_id());
+        let op = Op { begin, end: self.now(), node, act, revision, cluster };
+        self.ops.lock().unwrap_or_else(PoisonError::into_inner).push(op);
+        Ok(())
     }
 }
 

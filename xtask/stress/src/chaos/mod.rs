@@ -23,14 +23,14 @@ use std::io::{ErrorKind, Write};
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::process::{ExitCode, Stdio};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, bail};
 use clap::ValueEnum;
-use rustls::ClientConfig;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
+use tonic::transport::ClientTlsConfig;
 
 use self::clients::Store;
 use self::collected::{FileOutcome, FileResults, Plan, Variant};
@@ -40,7 +40,7 @@ use self::programs::Programs;
 use self::record::Row;
 use self::schedule::{Action, Bad, Event, Frame, Kind, describe};
 use crate::processes::certificates::Certificates;
-use crate::processes::gateway::Gateway;
+use crate::processes::member::Member;
 use lab::Lab;
 use lab::paths::{self, Exit};
 use lab::project::STATE;
@@ -366,18 +366,19 @@ async fn play(cluster: &str, events: &[Event], args: &Args) -> anyhow::Result<Ou
         .chain(["--wait", "60s"])
         .chain(site.iter().flat_map(|site| ["--deploy", site]));
     must(cluster, &start.collect::<Vec<_>>()).await?;
-    let secure = if args.tls { Some(certificates(cluster).await?) } else { None };
     let versions = versions(cluster).await?;
     // Ignore the exit code: `status` prints the addresses even if the cluster is unhealthy.
     let (_, text) = verb(cluster, &["status", "--json"]).await?;
     let status: Value = serde_json::from_str(&text).with_context(|| text.clone())?;
     let nodes = status["nodes"].as_array().into_iter().flatten();
     let endpoints = nodes.filter_map(|node| node["client"].as_str()).enumerate();
-    let member = |(n, address): (usize, &str)| match &secure {
-        Some(config) => Gateway::tls(address, &format!("h{}", n + 1), config.clone()),
-        None => Gateway::tcp(address),
-    };
-    let store = Store::new(endpoints.map(member).collect());
+    let mut members = Vec::new();
+    for (index, address) in endpoints {
+        let node = format!("h{}", index + 1);
+        let tls = if args.tls { Some(certificates(cluster, &node).await?) } else { None };
+        members.push(Member::tcp(address, tls));
+    }
+    let store = Store::new(members);
     if first.is_none() {
         publish(cluster, 0).await?;
     }
@@ -566,14 +567,15 @@ async fn elections(cluster: &str) -> anyhow::Result<history::Elections> {
     Ok(history::elections(&logs))
 }
 
-/// Builds the clients' TLS settings from the certificates of the first node.
-async fn certificates(cluster: &str) -> anyhow::Result<Arc<ClientConfig>> {
+/// Builds the TLS settings for requests to a node's etcd, from that node's own certificates. While
+/// its etcd runs, the node is a member, so it may write every key.
+async fn certificates(cluster: &str, node: &str) -> anyhow::Result<ClientTlsConfig> {
     let folder = tempfile::tempdir()?;
     for name in Certificates::NAMES {
         let to = folder.path().join(name).display().to_string();
-        must(cluster, &["cp", &format!("h1:{STATE}/tls/{name}"), &to]).await?;
+        must(cluster, &["cp", &format!("{node}:{STATE}/tls/{name}"), &to]).await?;
     }
-    Certificates::in_folder(folder.path()).client()
+    Ok(Certificates::in_folder(folder.path()).client()?.domain_name(node))
 }
 
 /// The arguments of `cargo xtask cluster` for an action.

@@ -3,14 +3,10 @@
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use anyhow::Context;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
-use rustls::crypto::ring;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::{ClientConfig, RootCertStore};
+use tonic::transport::{Certificate, ClientTlsConfig, Identity};
 
 /// The paths of the CA certificate, a host certificate and the host's key.
 #[derive(Clone)]
@@ -58,23 +54,11 @@ impl Certificates {
     /// The TLS settings of a client that presents the host certificate and trusts only this CA.
     ///
     /// # Errors
-    /// Fails if a file is missing or does not contain the expected certificate or key.
-    pub(crate) fn client(&self) -> anyhow::Result<Arc<ClientConfig>> {
-        let mut roots = RootCertStore::empty();
-        for one in CertificateDer::pem_file_iter(&self.authority)? {
-            roots.add(one?)?;
-        }
-        let chain = CertificateDer::pem_file_iter(&self.cert)?.collect::<Result<Vec<_>, _>>()?;
-        let key = PrivateKeyDer::from_pem_file(&self.key)?;
-        #[expect(
-            deprecated,
-            reason = "the other provider, AWS-LC, is much larger and slower to build"
-        )]
-        let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
-            .with_safe_default_protocol_versions()?
-            .with_root_certificates(roots)
-            .with_client_auth_cert(chain, key)?;
-        Ok(Arc::new(config))
+    /// Fails if a file is missing.
+    pub(crate) fn client(&self) -> anyhow::Result<ClientTlsConfig> {
+        let authority = Certificate::from_pem(fs::read(&self.authority)?);
+        let identity = Identity::from_pem(fs::read(&self.cert)?, fs::read(&self.key)?);
+        Ok(ClientTlsConfig::new().ca_certificate(authority).identity(identity))
     }
 }
 

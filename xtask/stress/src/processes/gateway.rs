@@ -1,24 +1,17 @@
 //! A client of etcd's JSON gateway. Each request has a deadline and uses a new connection.
+//! With TLS, an agent turns the gateway off, so only the metrics remain; see [`super::member`].
 
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use lab::http::{self, Response};
-use rustls::pki_types::ServerName;
-use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use serde_json::{Value, json};
-
-/// The etcd key for the test requests in [`Gateway::serves`] and [`Gateway::accepts_writes`].
-const PROBE: &str = "key";
-/// How long a member may take to return its status or the member list.
-const DESCRIBES: Duration = Duration::from_secs(1);
 
 /// An etcd member, reached through its JSON gateway.
 #[derive(Clone)]
@@ -30,7 +23,6 @@ pub(crate) struct Gateway {
 enum Address {
     Socket(PathBuf),
     Tcp(String),
-    Tls { address: String, host: String, config: Arc<ClientConfig> },
 }
 
 impl Gateway {
@@ -42,12 +34,6 @@ impl Gateway {
     /// A client for `ADDRESS:PORT`, without TLS.
     pub(crate) fn tcp(address: impl ToString) -> Gateway {
         Gateway { address: Address::Tcp(address.to_string()) }
-    }
-
-    /// A client for `ADDRESS:PORT` with TLS. The member must present a certificate for `host`.
-    pub(crate) fn tls(address: &str, host: &str, config: Arc<ClientConfig>) -> Gateway {
-        let (address, host) = (address.to_owned(), host.to_owned());
-        Gateway { address: Address::Tls { address, host, config } }
     }
 
     /// Sends a request to `path` and returns the answer.
@@ -72,38 +58,6 @@ impl Gateway {
         // The first line confirms the watch.
         reader.read_line(&mut String::new())?;
         Ok(reader)
-    }
-
-    /// Counts the keys that start with `prefix`.
-    pub(crate) fn count(&self, prefix: &str, within: Duration) -> anyhow::Result<usize> {
-        let mut body = range(prefix);
-        body["count_only"] = json!(true);
-        let answer = self.ask("/v3/kv/range", &body, within)?;
-        Ok(number(&answer["count"]).unwrap_or(0).try_into()?)
-    }
-
-    /// Whether the member answers a linearizable read.
-    pub(crate) fn serves(&self, within: Duration) -> bool {
-        self.ask("/v3/kv/range", &json!({"key": encode(PROBE)}), within).is_ok()
-    }
-
-    /// Whether the member accepts a write.
-    pub(crate) fn accepts_writes(&self, within: Duration) -> bool {
-        let body = json!({"key": encode(PROBE), "value": encode(PROBE)});
-        self.ask("/v3/kv/put", &body, within).is_ok()
-    }
-
-    /// Whether the member is the leader.
-    pub(crate) fn leads(&self) -> bool {
-        let status = self.ask("/v3/maintenance/status", &json!({}), DESCRIBES);
-        status.is_ok_and(|it| !it["leader"].is_null() && it["leader"] == it["header"]["member_id"])
-    }
-
-    /// The number of voters in this member's view of the member list.
-    pub(crate) fn voters(&self) -> usize {
-        let answer = self.ask("/v3/cluster/member/list", &json!({}), DESCRIBES).unwrap_or_default();
-        let members = answer["members"].as_array().into_iter().flatten();
-        members.filter(|member| member["isLearner"] != true).count()
     }
 
     fn text(&self, request: &str, body: &str, within: Duration) -> anyhow::Result<String> {
@@ -137,12 +91,6 @@ impl Gateway {
                 Ok(Box::new(Timed { stream: UnixStream::connect(path)?, until }))
             }
             Address::Tcp(address) => Ok(Box::new(Timed { stream: tcp(address, within)?, until })),
-            Address::Tls { address, host, config } => {
-                let name = ServerName::try_from(host.clone()).context("not a host name")?;
-                let session = ClientConnection::new(config.clone(), name)?;
-                let stream = Timed { stream: tcp(address, within)?, until };
-                Ok(Box::new(StreamOwned::new(session, stream)))
-            }
         }
     }
 }
@@ -157,7 +105,7 @@ fn tcp(address: &str, within: Option<Duration>) -> anyhow::Result<TcpStream> {
     Ok(stream)
 }
 
-/// A connection with or without TLS.
+/// A connection to a UNIX socket or a TCP port.
 trait Connection: Read + Write + Send {}
 
 impl<T: Read + Write + Send> Connection for T {}
@@ -213,24 +161,13 @@ pub(crate) fn encode(bytes: impl AsRef<[u8]>) -> String {
     STANDARD.encode(bytes)
 }
 
-/// Decodes a base64 field of a response. Returns `None` if the field is absent or does not decode
-/// to UTF-8 text.
-pub(crate) fn decode(value: &Value) -> Option<String> {
-    String::from_utf8(STANDARD.decode(value.as_str()?).ok()?).ok()
-}
-
 /// The body of a range request. It selects all keys that start with `prefix`.
-pub(crate) fn range(prefix: &str) -> Value {
+fn range(prefix: &str) -> Value {
     let mut end = prefix.as_bytes().to_vec();
     if let Some(last) = end.last_mut() {
         *last += 1;
     }
     json!({"key": encode(prefix), "range_end": encode(end)})
-}
-
-/// Reads a number from a response. The gateway writes large numbers as strings.
-pub(crate) fn number(value: &Value) -> Option<u64> {
-    value.as_str().and_then(|text| text.parse().ok()).or_else(|| value.as_u64())
 }
 
 #[cfg(test)]
@@ -261,7 +198,8 @@ mod tests {
     fn answers_and_rejections_are_told_apart() {
         let within = crate::processes::agent::PATIENCE;
         let good = server(&["HTTP/1.0 200 OK\r\nA: b\r\n\r\n{\"count\":\"3\"}"], Duration::ZERO);
-        assert_eq!(good.count("/a/", within).unwrap(), 3);
+        let answer = good.ask("/v3/kv/range", &range("/a/"), within).unwrap();
+        assert_eq!(answer["count"], "3");
         let bad = server(&["HTTP/1.0 400 Bad Request\r\n\r\nno such member"], Duration::ZERO);
         let why = bad.ask("/v3/kv/put", &json!({}), within).unwrap_err().to_string();
         assert_eq!(why, "etcd rejected POST /v3/kv/put: no such member");

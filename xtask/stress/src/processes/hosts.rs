@@ -8,11 +8,12 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
+use etcd_client::MemberAddOptions;
 use nix::sys::signal::Signal;
-use serde_json::json;
 
 use super::certificates::Certificates;
 use super::gateway::Gateway;
+use super::member::Member;
 use super::{Process, free_port, is_free, until};
 
 /// How long a cluster may take to form before it counts as failed.
@@ -92,8 +93,13 @@ impl Host {
     }
 
     /// A client for the host's etcd.
-    pub(crate) fn gateway(&self) -> Gateway {
-        Gateway::socket(&self.socket)
+    pub(crate) fn member(&self) -> Member {
+        Member::socket(&self.socket)
+    }
+
+    /// The metrics of the host's etcd.
+    pub(crate) fn etcd_metrics(&self, within: Duration) -> anyhow::Result<String> {
+        Gateway::socket(&self.socket).metrics(within)
     }
 
     /// The host's client port.
@@ -254,6 +260,9 @@ impl Host {
             command.arg(format!("--{side}trusted-ca-file={}", files.authority.display()));
             command.arg(format!("--{side}client-cert-auth=true"));
         }
+        if programs.certificates.is_some() {
+            command.arg("--enable-grpc-gateway=false");
+        }
         // Remove the socket that a killed etcd leaves behind.
         drop(fs::remove_file(&self.socket));
         self.run(command)
@@ -313,7 +322,7 @@ pub(crate) fn form(programs: &Programs, hosts: &mut [Host]) -> anyhow::Result<Du
     for (number, host) in hosts.iter_mut().enumerate() {
         host.agent(programs, size, if number > 0 { &seed } else { &[] })?;
     }
-    let first = hosts[0].gateway();
+    let first = hosts[0].member();
     until("formation", start, FORMED, || {
         let formed = first.voters() == size && serving(hosts) == size;
         std::thread::sleep(if formed { Duration::ZERO } else { PROBE_EVERY });
@@ -323,7 +332,7 @@ pub(crate) fn form(programs: &Programs, hosts: &mut [Host]) -> anyhow::Result<Du
 
 /// How many hosts answer a linearizable read.
 fn serving(hosts: &[Host]) -> usize {
-    hosts.iter().filter(|host| host.gateway().serves(SOON)).count()
+    hosts.iter().filter(|host| host.member().serves(SOON)).count()
 }
 
 /// Forms an etcd cluster without agents, as an administrator's script would. Benchmarks compare the
@@ -334,19 +343,20 @@ pub(crate) fn script(programs: &Programs, hosts: &mut [Host]) -> anyhow::Result<
     let Some((first, others)) = hosts.split_first_mut() else { bail!("no hosts") };
     let mut list = first.entry(programs);
     first.etcd(programs, &list, "new")?;
-    let leader = first.gateway();
+    let leader = first.member();
     until("the first member", start, FORMED, || leader.serves(SOON))?;
     for host in others {
-        let body = json!({"peerURLs": [programs.url(host.peer)], "isLearner": true});
-        let added = leader.ask("/v3/cluster/member/add", &body, FORMED)?;
+        let learner = Some(MemberAddOptions::new().with_is_learner());
+        let peer = [programs.url(host.peer)];
+        let added = leader.ask(FORMED, async |etcd| etcd.member_add(peer, learner).await)?;
         list = format!("{list},{}", host.entry(programs));
         host.etcd(programs, &list, "existing")?;
-        let body = json!({"ID": added["member"]["ID"]});
+        let id = added.member().context("etcd does not name the new member")?.id();
         // etcd rejects the promotion until the learner has caught up.
         until("a promotion", Instant::now(), FORMED, || {
-            leader.ask("/v3/cluster/member/promote", &body, SOON).is_ok()
+            leader.ask(SOON, async |etcd| etcd.member_promote(id).await).is_ok()
         })?;
-        until("the new member", Instant::now(), FORMED, || host.gateway().serves(SOON))?;
+        until("the new member", Instant::now(), FORMED, || host.member().serves(SOON))?;
     }
     Ok(start.elapsed())
 }

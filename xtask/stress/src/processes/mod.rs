@@ -4,6 +4,7 @@ pub(crate) mod agent;
 pub(crate) mod certificates;
 pub(crate) mod gateway;
 pub(crate) mod hosts;
+pub(crate) mod member;
 pub(crate) mod usage;
 
 use std::fs::{self, File};

@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 
 use super::{Bench, FAILED, TRY};
-use crate::processes::gateway;
 use crate::processes::hosts::{Host, Programs};
 use crate::processes::until;
 
@@ -114,7 +113,7 @@ impl<'a> Crowd<'a> {
         fs::create_dir(folder.join("collected"))?;
         let mut crowd = Crowd { hosts, programs, folder, has_several_users: several_users(count)? };
         (0..VOTERS).try_for_each(|number| crowd.start(number))?;
-        let seed = crowd.hosts[0].gateway();
+        let seed = crowd.hosts[0].member();
         until("formation", Instant::now(), FAILED, || seed.voters() == VOTERS && seed.serves(TRY))?;
         Ok(crowd)
     }
@@ -142,7 +141,7 @@ impl<'a> Crowd<'a> {
 
     /// How many agents hold their host names.
     fn claims(&self) -> anyhow::Result<usize> {
-        self.hosts[0].gateway().count(CLAIMS, FAILED)
+        self.hosts[0].member().count(CLAIMS, FAILED)
     }
 
     pub(super) fn has_all_claims(&self) -> bool {
@@ -151,14 +150,12 @@ impl<'a> Crowd<'a> {
 
     /// The store's revision, which increases with every write.
     fn revision(&self) -> anyhow::Result<u64> {
-        let range = gateway::range("/nothing/");
-        let answer = self.hosts[0].gateway().ask("/v3/kv/range", &range, FAILED)?;
-        gateway::number(&answer["header"]["revision"]).context("no revision")
+        self.hosts[0].member().revision(FAILED)
     }
 
     /// Waits until all hosts have reported their state, and nobody writes any more.
     pub(super) fn wait_for_rest(&self) -> anyhow::Result<()> {
-        let (member, mut last) = (self.hosts[0].gateway(), (0, Instant::now()));
+        let (member, mut last) = (self.hosts[0].member(), (0, Instant::now()));
         let rests = || {
             let Ok(revision) = self.revision() else { return false };
             if revision != last.0 {
@@ -198,7 +195,7 @@ impl<'a> Crowd<'a> {
     pub(super) fn metrics<const N: usize>(&self, names: [&str; N]) -> anyhow::Result<[f64; N]> {
         let mut sums = [0.0; N];
         for voter in &self.hosts[..VOTERS] {
-            let text = voter.gateway().metrics(FAILED)?;
+            let text = voter.etcd_metrics(FAILED)?;
             for (sum, name) in sums.iter_mut().zip(names) {
                 let lines = text.lines().filter(|line| line.starts_with(name));
                 *sum +=

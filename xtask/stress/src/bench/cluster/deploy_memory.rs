@@ -43,7 +43,7 @@ pub(super) fn measure(bench: &Bench) -> anyhow::Result<()> {
     }
     let took = start.elapsed().as_secs();
     std::thread::sleep(QUIET);
-    let kept = hosts[0].gateway().count(RECORDS, FAILED)?;
+    let kept = hosts[0].member().count(RECORDS, FAILED)?;
     println!("deploy-memory: {MANY} deploys of 1 MiB in {took} s; the store keeps {kept}");
     for (((name, _), before), after) in looked.iter().zip(before).zip(used()?) {
         let [before, mapped] = [before.memory_kib, after.mapped_kib].map(|kib| kib >> 10);

@@ -22,6 +22,6 @@ pub(super) fn leader_gone(bench: &Bench) -> anyhow::Result<()> {
 fn kill_leader(mut hosts: Vec<Host>) -> anyhow::Result<Duration> {
     let leader = hosts.remove(leader(&hosts)?);
     leader.process()?.signal_all(Signal::SIGKILL)?;
-    let accepts_writes = || hosts.iter().any(|host| host.gateway().accepts_writes(TRY));
+    let accepts_writes = || hosts.iter().any(|host| host.member().accepts_writes(TRY));
     until("a write", Instant::now(), FAILED, accepts_writes)
 }

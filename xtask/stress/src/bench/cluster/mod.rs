@@ -125,5 +125,5 @@ impl Bench {
 }
 
 fn leader(hosts: &[Host]) -> anyhow::Result<usize> {
-    hosts.iter().position(|host| host.gateway().leads()).context("the cluster has no leader")
+    hosts.iter().position(|host| host.member().leads()).context("the cluster has no leader")
 }

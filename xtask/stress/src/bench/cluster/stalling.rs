@@ -29,7 +29,7 @@ pub(super) fn during_deploys(bench: &Bench) -> anyhow::Result<()> {
     crowd.store(2)?;
     crowd.hosts[first].kill()?;
     let start = Instant::now();
-    let others_lead = || crowd.hosts[..VOTERS].iter().any(|host| host.gateway().leads());
+    let others_lead = || crowd.hosts[..VOTERS].iter().any(|host| host.member().leads());
     wait_for("a new leader", start, others_lead)?;
     crowd.start(first)?;
     let took = until_applied(&crowd, 2, start)?.as_secs_f64();

@@ -31,7 +31,7 @@ impl Members {
         let mut hosts = Host::set(MEMBERS, folder)?;
         let list: Vec<String> = hosts.iter().map(|host| host.entry(&programs)).collect();
         hosts.iter_mut().try_for_each(|host| host.etcd(&programs, &list.join(","), "new"))?;
-        let all_serve = || hosts.iter().all(|host| host.gateway().serves(PATIENCE));
+        let all_serve = || hosts.iter().all(|host| host.member().serves(PATIENCE));
         until("three members", Instant::now(), PATIENCE, all_serve)?;
         Ok(Members { hosts })
     }

@@ -15,7 +15,7 @@ use super::timeline::{CollectedFile, Event, Layout};
 use crate::chaos::programs::Programs;
 use crate::chaos::recipes::{Graph, Recipe};
 use crate::processes::agent::{Agent, PATIENCE};
-use crate::processes::gateway::Gateway;
+use crate::processes::member::Member;
 use crate::processes::{free_port, until};
 
 /// The pause before an agent that has exited is started again, as a service manager would do. An
@@ -35,7 +35,7 @@ struct FleetHost {
     agent: Agent,
     folder: PathBuf,
     /// The host's etcd, if it is a voter.
-    member: Option<Gateway>,
+    member: Option<Member>,
     exports: BTreeMap<Recipe, u32>,
     is_paused: bool,
     exited_at: Option<Instant>,
@@ -83,7 +83,7 @@ impl Fleet {
             let host = FleetHost {
                 agent: agent.with_etcd(&programs.etcd),
                 folder,
-                member: addresses.get(index).map(Gateway::tcp),
+                member: addresses.get(index).map(|address| Member::tcp(address, None)),
                 exports: BTreeMap::new(),
                 is_paused: false,
                 exited_at: None,
@@ -108,7 +108,7 @@ impl Fleet {
     }
 
     /// The etcd of each voter whose agent runs.
-    pub(super) fn members(&self) -> Vec<(u8, Gateway)> {
+    pub(super) fn members(&self) -> Vec<(u8, Member)> {
         let running = self.hosts.iter().filter(|(_, it)| !it.is_paused && it.agent.is_started());
         running.filter_map(|(number, host)| Some((*number, host.member.clone()?))).collect()
     }

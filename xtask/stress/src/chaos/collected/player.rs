@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::bail;
 use dice::Dice;
-use serde_json::{Value, json};
+use etcd_client::LeaseStatus;
 
 use super::fleet::Fleet;
 use super::goals::shortfalls;
@@ -13,7 +13,7 @@ use super::plan::{Outage, Plan, Step};
 use super::recorder::Recorder;
 use super::timeline::{Event, Goal, Layout};
 use crate::chaos::recipes::{Recipe, SHORT_LIFETIME};
-use crate::processes::gateway::{Gateway, number};
+use crate::processes::member::Member;
 
 /// Time limit for the store to answer, and for all files to be right, after a repair.
 pub(super) const RECOVERY_LIMIT: Duration = Duration::from_secs(90);
@@ -40,7 +40,7 @@ pub(super) struct Player {
     /// Chooses the edits.
     dice: Dice,
     /// The IDs of the leases before the last pause.
-    leases: Vec<Value>,
+    leases: Vec<i64>,
     /// The Raft term at the start of the episode.
     term: u64,
     /// Whether an agent was started during the episode.
@@ -161,9 +161,10 @@ impl Player {
     }
 
     fn note_leases(&mut self) -> anyhow::Result<()> {
-        let answer = self.request("/v3/lease/leases", &json!({}))?;
-        let leases = answer["leases"].as_array().into_iter().flatten();
-        self.leases = leases.map(|lease| lease["ID"].clone()).collect();
+        let answer = self.ask_members("the leases", |_, member| {
+            member.ask(REQUEST_LIMIT, async |etcd| etcd.leases().await).ok()
+        })?;
+        self.leases = answer.leases().iter().map(LeaseStatus::id).collect();
         Ok(())
     }
 
@@ -171,7 +172,7 @@ impl Player {
         self.recorder.record(Event::LeasesRevoked);
         for id in std::mem::take(&mut self.leases) {
             self.ask_members("the end of a lease", |_, member| {
-                match member.ask("/v3/lease/revoke", &json!({"ID": id}), REQUEST_LIMIT) {
+                match member.ask(REQUEST_LIMIT, async |etcd| etcd.lease_revoke(id).await) {
                     Ok(_) => Some(()),
                     Err(error) => error.to_string().contains("lease not found").then_some(()),
                 }
@@ -232,19 +233,17 @@ impl Player {
     }
 
     fn current_term(&mut self) -> anyhow::Result<u64> {
-        let status = self.request("/v3/maintenance/status", &json!({}))?;
-        Ok(number(&status["raftTerm"]).unwrap_or(0))
-    }
-
-    fn request(&mut self, path: &str, body: &Value) -> anyhow::Result<Value> {
-        self.ask_members(path, |_, member| member.ask(path, body, REQUEST_LIMIT).ok())
+        let status = self.ask_members("the term", |_, member| {
+            member.ask(REQUEST_LIMIT, async |etcd| etcd.status().await).ok()
+        })?;
+        Ok(status.raft_term())
     }
 
     /// Asks one running member after the other, until one gives an answer.
     fn ask_members<T>(
         &mut self,
         awaited: &str,
-        ask: impl Fn(u8, &Gateway) -> Option<T>,
+        ask: impl Fn(u8, &Member) -> Option<T>,
     ) -> anyhow::Result<T> {
         let start = Instant::now();
         while start.elapsed() < RECOVERY_LIMIT {
