@@ -1,7 +1,9 @@
 //! Tests that no repair undoes a protection, and that a failed repair changes nothing.
 
 use std::fs;
+use std::io::{self, Write as _};
 use std::os::unix::fs::PermissionsExt;
+use std::os::unix::net::UnixStream;
 use std::process::Command;
 
 use quorate_agent::api::socket::ask_cluster;
@@ -22,6 +24,22 @@ fn founder() -> Host {
 fn snapshot(host: &Host) -> String {
     let saved = host.cluster(&["snapshot", "save", "--json"]).exits(0).json();
     saved["file"].as_str().expect("a path").to_owned()
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn etcd_with_tls_has_no_json_gateway() {
+    let h1 = founder();
+    // The socket serves the same paths as the client port, and needs no certificate.
+    let ask = |request: &str| {
+        let mut etcd = UnixStream::connect(h1.state().join("sock/client:0")).expect("a socket");
+        etcd.write_all(request.as_bytes()).expect("a request");
+        io::read_to_string(etcd).expect("an answer")
+    };
+    let version = ask("GET /version HTTP/1.0\r\n\r\n");
+    assert!(version.starts_with("HTTP/1.0 200 "), "{version}");
+    let status = ask("POST /v3/maintenance/status HTTP/1.0\r\nContent-Length: 2\r\n\r\n{}");
+    assert!(status.starts_with("HTTP/1.0 404 "), "{status}");
 }
 
 #[test]

@@ -249,6 +249,9 @@ pub fn arguments(child: &Child<'_>) -> Vec<String> {
         // Require certificates on the peer port too. etcd also accepts client requests on that
         // port, so clients could otherwise use it to bypass the certificate check.
         arguments.extend(certificates("peer-", peer));
+        // The JSON gateway forwards requests with the member's own certificate. Up to etcd 3.5.37,
+        // 3.6.18 and 3.7.5, a caller can get the permissions of that certificate.
+        arguments.push("--enable-grpc-gateway=false".to_owned());
     }
     if let Some(list) = child.revoked {
         let sides = ["client", "peer"];
@@ -395,6 +398,7 @@ mod tests {
             "--peer-key-file=p.key",
             "--peer-trusted-ca-file=p.ca",
             "--peer-client-cert-auth=true",
+            "--enable-grpc-gateway=false",
         ] {
             assert!(said.contains(&want.to_owned()), "{want}: {said:?}");
         }
