@@ -97,6 +97,24 @@ impl Version {
         }
     }
 
+    /// Whether this etcd lacks fixes for later ways to bypass permissions than those of
+    /// [`Version::enforces_permissions`]. Such an etcd is accepted, but the status names it.
+    ///
+    /// - Before 3.5.33, 3.6.14 and 3.7.1, a watch can read beyond its key (GHSA-xg4h-6gfc-h4m8).
+    /// - Before 3.5.36, a full store does not check permissions, so a reader can delete keys. This
+    ///   includes 3.4, which gets no more fixes.
+    /// - Before 3.5.37, 3.6.18 and 3.7.5, a permission for one key can cover all later keys.
+    ///
+    /// The source is <https://github.com/etcd-io/etcd/tree/main/CHANGELOG>.
+    pub fn has_known_vulnerability(self) -> bool {
+        match (self.major, self.minor) {
+            (3, 5) => self.patch < 37,
+            (3, 6) => self.patch < 18,
+            (3, 7) => self.patch < 5,
+            series => series < (3, 5),
+        }
+    }
+
     /// Reads the first line that `etcd --version` prints.
     pub fn from_output(output: &str) -> Option<Version> {
         output.lines().find_map(|l| Version::parse(l.strip_prefix("etcd Version: ")?))
@@ -500,6 +518,13 @@ mod tests {
         assert!(["3.4.44", "3.5.30", "3.6.11", "3.7.0", "4.0.0"].into_iter().all(is_fixed));
         let unfixed = ["3.3.50", "3.4.23", "3.4.43", "3.5.0", "3.5.29", "3.6.0", "3.6.10"];
         assert!(!unfixed.into_iter().any(is_fixed));
+    }
+
+    #[test]
+    fn versions_without_the_later_fixes_are_vulnerable() {
+        let is_vulnerable = |text| Version::parse(text).unwrap().has_known_vulnerability();
+        assert!(["3.4.45", "3.5.30", "3.5.36", "3.6.17", "3.7.4"].into_iter().all(is_vulnerable));
+        assert!(!["3.5.37", "3.6.18", "3.7.5", "3.8.0", "4.0.0"].into_iter().any(is_vulnerable));
     }
 
     #[test]

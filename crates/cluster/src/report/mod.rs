@@ -78,6 +78,10 @@ pub struct Cluster {
     /// disabled.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unfixed: Vec<String>,
+    /// The members whose etcd has a known way to bypass permissions, including those in `unfixed`.
+    /// Empty while authentication is disabled.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub vulnerable: Vec<String>,
     /// The voters that lack the program for restoring a snapshot.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cannot_restore: Vec<String>,
@@ -133,6 +137,11 @@ impl HostReport {
     /// Whether the host is a member whose etcd is known not to enforce permissions.
     fn is_unfixed(&self) -> bool {
         self.member.is_some() && self.etcd_version().is_some_and(|it| !it.enforces_permissions())
+    }
+
+    /// Whether the host is a member whose etcd lacks a security fix.
+    fn is_vulnerable(&self) -> bool {
+        self.member.is_some() && self.etcd_version().is_some_and(Version::has_known_vulnerability)
     }
 }
 
@@ -243,6 +252,8 @@ fn cluster(facts: &Facts<'_>, view: &ClusterView) -> Cluster {
     let protected = protected(view, &records, &hosts);
     let unfixed = hosts.iter().filter(|host| protected.is_some() && host.is_unfixed());
     let unfixed = unfixed.map(|host| host.host.clone()).collect();
+    let vulnerable = hosts.iter().filter(|host| protected.is_some() && host.is_vulnerable());
+    let vulnerable = vulnerable.map(|host| host.host.clone()).collect();
     Cluster {
         uuid: view.uuid.clone(),
         created: records.cluster.as_ref().map(|one| one.created),
@@ -260,6 +271,7 @@ fn cluster(facts: &Facts<'_>, view: &ClusterView) -> Cluster {
         readable,
         protected,
         unfixed,
+        vulnerable,
         cannot_restore: voters_without_restore_tool(view, &records),
         last_seen: records.offline(),
     }

@@ -356,6 +356,26 @@ fn protection_is_claimed_only_if_every_etcd_is_fixed() {
 }
 
 #[test]
+fn status_names_members_with_a_vulnerable_etcd() {
+    let mut scene = three();
+    scene.add_spare(4);
+    for (member, version) in [(1, "3.5.37"), (2, "3.5.30"), (3, "3.5.37")] {
+        scene.members.get_mut(&id(member)).unwrap().version = Version::parse(version);
+    }
+    assert!(!text::render(&scene.report()).contains("warning"), "authentication is disabled");
+
+    scene.records().auth = Some(crate::etcd::users::AuthRecord::new(true, "h1", NOW, [].into()));
+    let text = text::render(&scene.report());
+    assert!(text.contains("\nwarning    etcd on h2 has known vulnerabilities"), "{text}");
+    let cluster = scene.report().cluster.unwrap();
+    assert_eq!(cluster.vulnerable, ["h2"]);
+    assert!(cluster.unfixed.is_empty());
+
+    scene.members.get_mut(&id(2)).unwrap().version = Version::parse("3.5.37");
+    assert!(!text::render(&scene.report()).contains("warning"));
+}
+
+#[test]
 fn unknown_size_and_downtime_are_not_shown_as_zero() {
     let mut report = three().report();
     let hosts = &mut report.cluster.as_mut().unwrap().hosts;

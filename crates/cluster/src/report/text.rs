@@ -80,6 +80,14 @@ fn facts(out: &mut Lines<'_>, report: &Report, cluster: &Cluster) {
     if let Some(protected) = &cluster.protected {
         out.fact("writes", protected);
     }
+    if !cluster.vulnerable.is_empty() {
+        let warning = format!(
+            "etcd on {} has known vulnerabilities that bypass permissions; install 3.5.37, 3.6.18, \
+             3.7.5 or a later patch release with `quorate host upgrade --etcd FILE`",
+            listed(&cluster.vulnerable)
+        );
+        out.fact("warning", &warning);
+    }
     if !cluster.cannot_restore.is_empty() {
         let warning = format!(
             "{} could not restore a snapshot, because etcdutl is missing; run `quorate host \
