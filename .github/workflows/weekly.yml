@@ -59,6 +59,16 @@ jobs:
           done
           exit "$status"
 
+  bundled-etcd:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - run: packaging/etcd check
+      - run: packaging/etcd fetch amd64 "$RUNNER_TEMP/etcd" && "$RUNNER_TEMP/etcd/etcd" --version
+
   dockerfile:
     runs-on: ubuntu-24.04
     timeout-minutes: 90

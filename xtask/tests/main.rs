@@ -4,6 +4,7 @@
 #![expect(clippy::unwrap_used, reason = "all of this is test, the helpers included")]
 
 mod books;
+mod bundled_etcd;
 mod collected_files;
 mod debian;
 mod engine_cluster;

@@ -3,6 +3,7 @@
 
 mod book;
 mod deb;
+mod etcd;
 mod files;
 mod systems;
 
@@ -11,6 +12,7 @@ use std::process::{Command, ExitCode};
 
 use anyhow::Context as _;
 
+use etcd::BundledEtcd;
 use lab::image::{self, portable::Compiler};
 use lab::paths::{self, Exit};
 use lab::ui::Ui;
@@ -25,7 +27,8 @@ use lab::ui::Ui;
   sudo apt install ./target/package/book/quorate-book_*.deb
 
 The programs are fully optimised, which takes much longer than `cargo build`. \
-The agent's packages bring the etcd of Debian sid, which enforces permissions. \
+The agent's packages bring an official release of etcd, which `packaging/etcd` downloads and \
+verifies. Where that release cannot be reached, they bring the etcd of Debian sid instead. \
 With --agent, only the given programs are packaged. The package's version \
 number includes the time of the last commit. So apt treats a package from newer code as an \
 upgrade.")]
@@ -43,6 +46,9 @@ pub(crate) struct Args {
     /// needs Docker or Podman, and Rust from rustup
     #[arg(long, conflicts_with = "agent")]
     portable: bool,
+    /// Fail if the official release of etcd cannot be reached, instead of packaging Debian's etcd
+    #[arg(long)]
+    require_etcd_release: bool,
     #[command(flatten)]
     debian_image: image::DebianImage,
     /// Print the paths of the packages as JSON
@@ -56,11 +62,11 @@ pub(crate) fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     args.debian_image.select();
     if !args.portable {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let etcd = runtime.block_on(image::bundled_etcd())?;
+        let etcd = runtime.block_on(etcd::choose(args.require_etcd_release, ui))?;
         return pack(args, &etcd, ui);
     }
     lab::interrupt::block_on(async move |_| {
-        let etcd = image::bundled_etcd().await?;
+        let etcd = etcd::choose(args.require_etcd_release, ui).await?;
         let compiler = Compiler::start(&ui).await?;
         args.agent = Some(compiler.build("quorate", "dist").await?);
         if args.book_program.is_none() {
@@ -71,7 +77,7 @@ pub(crate) fn run(mut args: Args) -> anyhow::Result<ExitCode> {
 }
 
 /// Builds the programs that `args` does not name on this machine, and writes the packages.
-fn pack(args: Args, etcd: &[(PathBuf, &str, u32)], ui: Ui) -> anyhow::Result<ExitCode> {
+fn pack(args: Args, etcd: &BundledEtcd, ui: Ui) -> anyhow::Result<ExitCode> {
     let builds_all = args.agent.is_none();
     let agent = match args.agent {
         Some(agent) => agent,
@@ -94,7 +100,7 @@ fn pack(args: Args, etcd: &[(PathBuf, &str, u32)], ui: Ui) -> anyhow::Result<Exi
     let work = tempfile::tempdir().context("cannot make a temporary directory")?;
     let tree = work.path().join(format!("quorate-{version}"));
     files::collect(&agent, &tree)?;
-    for (source, place, mode) in etcd {
+    for (source, place, mode) in &etcd.files {
         let bytes = std::fs::read(source).with_context(|| source.display().to_string())?;
         files::put(&tree.join(place), &bytes, *mode)?;
     }
@@ -108,6 +114,7 @@ fn pack(args: Args, etcd: &[(PathBuf, &str, u32)], ui: Ui) -> anyhow::Result<Exi
     ui.line("next", &format!("sudo apt install {}", deb.display()));
     let mut paths = serde_json::json!({"version": version, "deb": deb, "tarball": tarball});
     paths["glibc"] = glibc.map(|minor| format!("2.{minor}")).into();
+    paths["etcd_release"] = etcd.release.clone().into();
     let program = match args.book_program {
         None if builds_all => Some(book::optimised(ui)?),
         given => given,

@@ -2,6 +2,7 @@
 
 use lab::paths::is_installed;
 
+use crate::bundled_etcd::Mirror;
 use crate::machines::support::{Machine, Registry};
 
 #[test]
@@ -70,7 +71,16 @@ fn engine_readme_works_for_an_ordinary_user_of_debian_13() {
 fn engine_portable_package_runs_on_debian_12() {
     let machine = Machine::new("portable");
     let tag = concat!("v", env!("CARGO_PKG_VERSION"));
-    let output = machine.sh(&format!(r#""$CLONE/packaging/release" build {tag} files"#));
+    // The package is tried in a cluster, so the mirror needs a real etcd.
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let etcd = runtime.block_on(lab::image::etcd_of_release("sid")).unwrap();
+    let mirror = Mirror::with_programs_of(etcd.parent());
+    let url = &mirror.url;
+    let output = machine.sh(&format!(
+        r#"XTASK_ETCD_REPOSITORY={url} XTASK_GO_PROXY={url} \
+            "$CLONE/packaging/release" build {tag} files"#
+    ));
+    assert!(output.contains("etcd      the official release "), "{output}");
     assert_eq!(output.matches(" or later: Debian 12, ").count(), 2, "{output}");
     assert!(output.ends_with("the package works on: bookworm\n"), "{output}");
     assert_eq!(machine.sh("ls files | grep -cE '\\.(deb|tar\\.gz)$'"), "4\n");

@@ -68,23 +68,38 @@ pub async fn etcd_of_release(suite: &str) -> anyhow::Result<PathBuf> {
 }
 
 /// A file of etcd: its place here, its path in a package, and its mode.
-type BundledFile = (PathBuf, &'static str, u32);
+pub type BundledFile = (PathBuf, &'static str, u32);
 
-/// The programs of an etcd that enforces permissions, as quorate's packages bring them.
-pub(super) async fn bundled_programs() -> anyhow::Result<[BundledFile; 2]> {
-    let etcd = etcd_of_release(NEWEST).await?;
-    Ok([
+/// Places the program `etcd`, and the `etcdutl` beside it, in a package.
+fn program_files(etcd: PathBuf) -> [BundledFile; 2] {
+    [
         (etcd.with_file_name("etcdutl"), "usr/lib/quorate/bundled/etcdutl", 0o755),
         (etcd, "usr/lib/quorate/bundled/etcd", 0o755),
-    ])
+    ]
 }
 
-/// Those programs with their licences.
+/// Places those programs in a package, with etcd's licence and those of its `libraries`.
+pub fn etcd_files(etcd: PathBuf, copyright: PathBuf, libraries: PathBuf) -> Vec<BundledFile> {
+    let mut files = Vec::from(program_files(etcd));
+    files.extend([
+        (copyright, "usr/share/doc/quorate/etcd/copyright", 0o644),
+        (libraries, "usr/share/doc/quorate/etcd/libraries", 0o644),
+        (crate::paths::root().join("LICENSE-APACHE"), "usr/share/doc/quorate/etcd/LICENSE", 0o644),
+    ]);
+    files
+}
+
+/// The programs of Debian's newest etcd, which enforces permissions, at their places in a package.
+pub(super) async fn bundled_programs() -> anyhow::Result<[BundledFile; 2]> {
+    Ok(program_files(etcd_of_release(NEWEST).await?))
+}
+
+/// Debian's newest etcd with its licences.
 ///
 /// # Errors
 /// Fails if apt works neither here nor in a container.
-pub async fn bundled_etcd() -> anyhow::Result<Vec<BundledFile>> {
-    let mut files = Vec::from(bundled_programs().await?);
+pub async fn debian_etcd() -> anyhow::Result<Vec<BundledFile>> {
+    let etcd = etcd_of_release(NEWEST).await?;
     let home = fetched(Some(NEWEST));
     let libraries = home.join("libraries");
     if !libraries.is_file() {
@@ -96,13 +111,7 @@ pub async fn bundled_etcd() -> anyhow::Result<Vec<BundledFile>> {
         apt::with(Purpose::Packages, &home.with_file_name(""), &Ui::new(true, true), work).await?;
     }
 
-    let copyright = home.join("usr/share/doc/etcd-server/copyright");
-    files.extend([
-        (copyright, "usr/share/doc/quorate/etcd/copyright", 0o644),
-        (libraries, "usr/share/doc/quorate/etcd/libraries", 0o644),
-        (crate::paths::root().join("LICENSE-APACHE"), "usr/share/doc/quorate/etcd/LICENSE", 0o644),
-    ]);
-    Ok(files)
+    Ok(etcd_files(etcd, home.join("usr/share/doc/etcd-server/copyright"), libraries))
 }
 
 /// Packs the newest etcd like a release of its makers, and returns the path of the archive.

@@ -41,7 +41,9 @@ pub(crate) use apt::Purpose;
 pub(crate) use archive::{IMAGE_KEY, LABELS};
 pub use debian::{Debian, package_name, system as debian_system};
 pub use elf::{c_library, cut};
-pub use fetch::{SUITES, arch, bundled_etcd, etcd_archive, etcd_of_release};
+pub use fetch::{
+    BundledFile, SUITES, arch, debian_etcd, etcd_archive, etcd_files, etcd_of_release,
+};
 pub use sources::{Given, RELEASE_VARIABLE};
 pub use tools::tools;
 
