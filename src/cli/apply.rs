@@ -51,7 +51,7 @@ With several hosts, the command exits with the highest exit code of any host.
 
 Exit codes:
   0    success
-  1    the site has a mistake or needs --alone, a change needs your consent,
+  1    the site has a mistake or needs --alone, a change needs confirmation,
        or the ssh login failed
   2    invalid command line
   3    an agent runs on the host, the host is in a cluster, or its state has

@@ -14,14 +14,14 @@ use quorate_fleet::deploy::destructive_text::{NEEDS_CONSENT, refusal};
 use quorate_fleet::deploy::failed;
 use quorate_kinds::risk::Risk;
 
-/// The consent that the command line gives.
+/// The confirmation that the command line gives.
 #[derive(clap::Args)]
 pub(super) struct Confirmation {
-    /// Confirm harmful changes, such as an undo that stops a service, without being asked
+    /// Confirm destructive changes, such as an undo that stops a service, without a prompt
     ///
-    /// A dry run prints the code, and so does a command that stops because it needs your consent.
+    /// A dry run prints the code, and so does a command that fails because it needs confirmation.
     /// The code is valid only for the listed changes on the listed hosts. On a test cluster, you
-    /// can pass `all` to allow any change but a lockout.
+    /// can pass `all` to allow any change except a lockout.
     #[arg(long, value_name = "CODE", overrides_with = "confirm")]
     pub(super) confirm: Option<String>,
 }
@@ -39,7 +39,7 @@ impl Confirmation {
             _ if !harms.need_consent() => return Ok(()),
             Some(given) if harms.are_allowed_by(given) => return Ok(()),
             Some(_) => "your code is for other commands, changes or hosts",
-            None if yes => "--yes does not confirm a harmful change",
+            None if yes => "--yes does not confirm a destructive change",
             None if has_terminal() && !json => {
                 let are_commands = harms.changes.is_empty();
                 return ask(if are_commands { "Run these commands?" } else { QUESTION }).await;

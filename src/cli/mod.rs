@@ -98,7 +98,7 @@ collect. Voters are the hosts whose etcd servers count towards the quorum.
 
 Many commands share these flags: --on selects hosts, --dry-run shows what would happen without \
 changing anything, and --json prints output for scripts. --yes skips a confirmation prompt, but it \
-does not confirm the harmful changes of a deploy, which need --confirm. Write durations with a \
+does not confirm the destructive changes of a deploy, which need --confirm. Write durations with a \
 unit, as in `--wait 5m`.
 
 Exit codes:

@@ -49,7 +49,7 @@ pub(super) struct Args {
     /// Also uninstall the programs that `quorate host add` has installed
     #[arg(long)]
     uninstall: bool,
-    /// Do not ask whether to remove the host. A harmful change still needs --confirm
+    /// Do not ask whether to remove the host. A destructive change still needs --confirm
     #[arg(shared = Flag::Yes)]
     yes: bool,
     #[command(flatten)]

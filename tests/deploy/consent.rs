@@ -98,7 +98,7 @@ fn host_that_was_off_holds_an_undocmd_that_nobody_saw() {
     assert_eq!(held_on_h2(&cluster, 5), Some(1));
     assert_eq!(have_rows(&cluster), [true, true]);
     cluster.all_converge();
-    on_h1(&cluster, &["undo", "--on", "h2"]).says("it needs your consent");
+    on_h1(&cluster, &["undo", "--on", "h2"]).says("it needs confirmation");
     on_h1(&cluster, &["undo", "--on", "h2", "--apply"]).exits(0);
     assert_eq!(held_on_h2(&cluster, 5), None);
     assert_eq!(have_rows(&cluster), [true, false]);
@@ -159,7 +159,7 @@ fn named_rollback_has_a_plan_and_happens_once() {
 
     let (plan, written) = cluster.written_during(|| {
         cluster.ask(&["rollback", "--from", "2"]).exits(0).says("already rolled back by");
-        cluster.ask(&["rollback"]).exits(1).says("needs your consent");
+        cluster.ask(&["rollback"]).exits(1).says("needs confirmation");
         assert_eq!(cluster.ask(&["rollback", "--dry-run", "--json"]).json()["rolls_back"][0], 1);
         cluster.ask(&["rollback", "--dry-run"]).exits(0).says("runs `rm -r ").says("--from 1")
     });
@@ -186,7 +186,7 @@ fn failed_step_holds_the_undocmd_of_its_new_command() {
     let cluster = pair();
     let failing = DATABASE.replace("}]", "}, {name: 'false'}]");
     let said = deploy(&cluster, "", &failing, &["--steps", "1,all"]).exits(6);
-    said.says("held, because it needs your consent: exec[db]: run `undocmd`");
+    said.says("held, because it needs confirmation: exec[db]: run `undocmd`");
     assert!(cluster.path("h1", "db").exists());
 }
 

@@ -142,7 +142,7 @@ fn agent_holds_a_harmful_undo_and_applies_the_rest() {
     assert_eq!(names(&site), ["db", "f", "new"]);
     assert_eq!(site.read("o/f").unwrap(), "x");
 
-    site.ask(&["undo"]).says("held, because it needs your consent");
+    site.ask(&["undo"]).says("held, because it needs confirmation");
     site.ask(&["undo", "--apply"]).exits(0);
     agent.until(|status| {
         status.converged && status.errors().is_empty() && status.held_undos.is_none()

@@ -185,7 +185,7 @@ fn stored_holds_for_consent_are_read() {
     apply(&site, "");
     put(&site, "state/undo/ledger.jsonl", include_str!("../compat/ledger-1-consent.jsonl"));
     let _agent = start(&site, &removing(""));
-    site.ask(&["undo"]).says("has shown its `undocmd`").says("it needs your consent");
+    site.ask(&["undo"]).says("has shown its `undocmd`").says("it needs confirmation");
     assert_eq!(names(&site), ["a", "a/f", "b", "b/f"]);
 }
 

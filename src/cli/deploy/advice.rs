@@ -57,7 +57,7 @@ pub(super) async fn after_failure(id: u64, connected: &Connected) -> String {
     if let Some(checked) = check_rollback(id, to, &known, connected).await
         && checked.harms.need_consent()
     {
-        lines += "the rollback below needs your consent:\n";
+        lines += "the rollback below needs confirmation:\n";
         lines += &destructive_text::all_lines(&checked.harms, Palette::stdout());
         lines += &forecast::lines(&checked);
         flag = confirmation::flag(&checked.harms);

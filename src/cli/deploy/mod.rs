@@ -219,7 +219,7 @@ struct Submit {
     #[arg(long)]
     allow_incomplete: bool,
     /// Let each host undo up to this many resources that you have removed from the site. Without
-    /// this flag, more than 10 need your consent
+    /// this flag, undoing more than 10 needs confirmation
     #[arg(long, value_name = "NUMBER")]
     allow_undo: Option<usize>,
     #[command(flatten)]
@@ -237,12 +237,12 @@ struct Submit {
     accept_new_key: Vec<HostName>,
 }
 
-/// The flags for harmful changes.
+/// The flags for destructive changes.
 #[derive(clap::Args)]
 struct Approval {
     #[command(flatten)]
     consent: super::confirmation::Confirmation,
-    /// Never prompt. This flag does not confirm harmful changes: if they need confirmation, the
+    /// Never prompt. This flag does not confirm destructive changes: if one needs confirmation, the
     /// command fails unless you pass --confirm
     #[arg(shared = Flag::Yes)]
     yes: bool,

@@ -122,7 +122,7 @@ fn cause(cause: StopCause) -> CommandError {
             changed_cluster(&format!("{host} would now run the `undocmd` of {resource}"))
         }
         StopCause::UnseenHarm { host, subject } => {
-            changed_cluster(&format!("{subject} on {host} now needs your consent"))
+            changed_cluster(&format!("{subject} on {host} now needs confirmation"))
         }
         StopCause::DamagedTarget { host, id } => failed(format!(
             "cannot roll back: {host} would get deploy {id}, whose files are damaged; deploy the \

@@ -39,8 +39,8 @@ the site names none. If the site names more than eight hosts, the command starts
 hosts for each combination of groups and roles.
 
 Whenever you save a file, the command checks the site and deploys it, without asking you to \
-confirm harmful changes. If the check finds a mistake, the last good version keeps running. If a \
-resource or a health check fails, the command shows the error, but does not roll back.
+confirm destructive changes. If the check finds a mistake, the last good version keeps running. If \
+a resource or a health check fails, the command shows the error, but does not roll back.
 
 The containers' TCP ports are forwarded to 127.0.0.1, where every user of this machine can reach \
 them. The command never touches a real cluster or an agent on this machine. Press Ctrl-C to remove \

@@ -37,7 +37,7 @@ step() {
     code=$(sed -n 's/.*--confirm \([0-9a-f]*\).*/--confirm=\1/p' log)
     if [ -n "$announced" ]; then
         not quorate deploy "$@" </dev/null >log 2>&1
-        grep 'needs your consent' log
+        grep 'needs confirmation' log
     fi
     quorate deploy "$@" ${code:+"$code"} --wait 2m </dev/null >log 2>&1
     judge 2>/dev/null | sort >after

@@ -29,7 +29,7 @@ pub fn advice_for_lockouts(lockouts: &DestructiveChanges) -> String {
     format!("give root or an administrator with sudo another key, or pass --confirm {code}")
 }
 
-pub const NEEDS_CONSENT: &str = "a harmful change needs your consent";
+pub const NEEDS_CONSENT: &str = "a destructive change needs confirmation";
 
 /// Lists the harmful changes other than `undocmd`s. Hosts with the same change share a line.
 pub fn change_lines(harms: &DestructiveChanges, palette: Palette) -> String {

@@ -331,7 +331,7 @@ pub enum Hold {
     /// Only version 0.9 and earlier ones have held an undo for this reason.
     #[error("no deploy or rollback has shown its `undocmd`")]
     Unseen,
-    #[error("it needs your consent")]
+    #[error("it needs confirmation")]
     Unconfirmed,
     /// Only a declared resource is held for this reason, so no ledger has it.
     #[error("the rollback would give a revoked access back")]

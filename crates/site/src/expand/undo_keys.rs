@@ -54,7 +54,7 @@ impl Reader<'_> {
         let forgets = self.gone(entries) == Some(UndoWhen::Never);
         self.undo.default = Some(if forgets { UndoWhen::RolledBack } else { UndoWhen::Gone });
         self.settled_key(entries, "rollback", ["keep", "undo"], "a rollback always undoes");
-        self.settled_key(entries, "undocmd", ["run", "confirm"], "it always needs consent");
+        self.settled_key(entries, "undocmd", ["run", "confirm"], "it always needs confirmation");
         if let Some(entry) = entries.iter().find(|entry| &*entry.key.text == "confirm") {
             let confirms = scalar::boolean("confirm", &entry.value, &mut self.sink);
             self.undo.confirms = confirms.unwrap_or_default();

@@ -166,7 +166,7 @@ fn file_key(key: &str) -> Value {
         "rollback" => json!({"enum": ["keep", "undo", null],
             "description": "has no effect, because a rollback always undoes"}),
         "undocmd" => json!({"enum": ["run", "confirm", null],
-            "description": "has no effect, because an `undocmd` always needs consent"}),
+            "description": "has no effect, because an `undocmd` always needs confirmation"}),
         "confirm" => {
             reference("bool", "if true, a deploy also asks before a declared stop or deletion")
         }
