@@ -16,7 +16,8 @@ pub fn render_marked(report: &Report, mark: &dyn Fn(&str, bool) -> String) -> St
     let mut out = Lines { text: String::new(), mark };
     let etcd = report.etcd.as_ref().map(|v| format!(", etcd {v}")).unwrap_or_default();
     if !report.host.is_empty() {
-        out.fact("host", &format!("{} ({}{etcd})", report.host, report.role.as_str()));
+        let role = Role::shown(report.role.as_str());
+        out.fact("host", &format!("{} ({role}{etcd})", report.host));
     }
     if let Some(reason) = &report.reason {
         out.fact("", reason);

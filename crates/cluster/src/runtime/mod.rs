@@ -215,9 +215,10 @@ impl Context {
                 None => tracing::info!(role = %role.as_str(), "cluster role changed"),
             }
             if status.role != role {
+                let shown = Role::shown(role.as_str());
                 let text = match &reason {
-                    Some(reason) => format!("this host is now {role}: {reason}"),
-                    None => format!("this host is now {role}"),
+                    Some(reason) => format!("this host is now {shown}: {reason}"),
+                    None => format!("this host is now {shown}"),
                 };
                 journal::record(Event::new(Kind::Role, Action::Changed, role, text));
             }

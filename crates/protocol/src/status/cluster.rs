@@ -33,7 +33,7 @@ pub enum Role {
 }
 
 impl Role {
-    /// The name of the role, as the status shows it.
+    /// The name of the role in JSON, in metrics and in the fields of log lines.
     pub fn as_str(self) -> &'static str {
         match self {
             Role::Standalone => "standalone",
@@ -49,10 +49,9 @@ impl Role {
         }
     }
 
-    /// How a status shows the role called `name`. Scripts match the name, so it stays in front of
-    /// the book's word.
+    /// How a text for people shows the role called `name`.
     pub fn shown(name: &str) -> &str {
-        if name == Role::Volunteer.as_str() { "volunteer (spare)" } else { name }
+        if name == Role::Volunteer.as_str() { "spare" } else { name }
     }
 }
 
