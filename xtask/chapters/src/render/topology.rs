@@ -83,6 +83,7 @@ pub(crate) fn svg(lines: &[String], caption: &str) -> String {
             (State::Down, _) => (" down", "down"),
             (State::NoAgent, _) => ("", "no agent"),
             (State::Up, true) => (" up leader", "leader"),
+            (State::Up, false) if node.role == "volunteer" => (" up", "spare"),
             (State::Up, false) => (" up", node.role.as_str()),
         };
         class.push_str(more);
