@@ -11,8 +11,8 @@ const MIN_UP_MAX: i64 = 100_000;
 
 pub(crate) const FIELD: FieldDef = FieldDef::text(
     "lock",
-    "hosts with the same lock take turns; a service with a health check has one by default, and \
-     `[]` turns that off",
+    "hosts with the same lock do a rolling restart, one at a time; a service with a health check \
+     has a lock by default, and `[]` disables it",
 )
 .written_as(Notation::Joined(" "));
 
