@@ -78,9 +78,9 @@ enum Verb {
     Add(Box<add::Args>),
     /// Remove a host from the cluster permanently, and stop its agent
     Remove(Box<remove::Args>),
-    /// Reboot hosts in turn, without losing the quorum
+    /// Do a rolling reboot of hosts, without losing the quorum
     Reboot(Box<jobs::Reboot>),
-    /// Upgrade quorate or etcd on hosts in turn, without losing the quorum
+    /// Do a rolling upgrade of quorate or etcd, without losing the quorum
     Upgrade(Box<jobs::Upgrade>),
     /// List all hosts with their labels
     #[command(after_help = format!("{LIST_HELP}\n\n{EXIT_CODES}"))]

@@ -16,11 +16,11 @@ Examples:
   quorate lock list          show who holds each lock, and who waits
   quorate lock release web2  let web2 restart although too few hosts are up
 
-The hosts of a service with a health check restart it one at a time, and so do hosts with the same \
-`lock`. A healthy host takes its turn only while `min_up` other hosts are healthy, its lists keep \
-another healthy entry, and its drain succeeds. A change that \
-has failed stays stopped for all other hosts, even if you remove the failed host, until that host \
-is healthy with the change.";
+A service with a health check gets a rolling restart: its hosts restart it one at a time, and so \
+do hosts with the same `lock`. A healthy host takes its turn only while `min_up` other hosts are \
+healthy, its lists keep another healthy entry, and its drain succeeds. If a change fails on one \
+host, its rollout is halted until that host is healthy with the change, even if you remove the \
+host.";
 
 const LIST_HELP: &str = "\
 Examples:
@@ -70,7 +70,7 @@ enum Verb {
     /// Release the locks of a host that does not recover, or let a waiting host restart
     #[command(after_help = format!("{RELEASE_HELP}\n\n{EXIT_CODES}"))]
     Release {
-        /// The host that holds the locks, waits for them, or has stopped a change
+        /// The host that holds the locks, waits for them, or has halted a rollout
         host: String,
         #[arg(shared = Flag::Json)]
         json: bool,

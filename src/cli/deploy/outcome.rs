@@ -22,7 +22,7 @@ const OVERTAKEN: &str = "somebody else has deployed or rolled back at the same t
 pub(super) fn deploy_text(result: &DeployResult, palette: Palette) -> String {
     let step = &result.last_step;
     let errors = step.errors.iter().map(|(host, text)| (host, text.clone()));
-    let stopped = "the change has failed here, and is stopped for the other hosts";
+    let stopped = "the change has failed here, so its rollout to the other hosts is halted";
     show::states(&step.states, Some(result.id), palette)
         + &remote::lines(step.stopping.iter().map(|host| (host, stopped.to_owned())))
         + &collector_lines(step)

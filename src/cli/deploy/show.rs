@@ -446,7 +446,7 @@ pub(super) fn plan(
         let resources = Vec::from_iter(service.resources.iter().map(|name| shown(name)));
         let hosts = Vec::from_iter(service.hosts.iter().map(String::as_str));
         let (resources, hosts, min_up) = (resources.join(", "), hosts.join(" "), service.min_up);
-        text += &format!("turns     {resources} on {hosts}, with min_up {min_up}\n");
+        text += &format!("rolling   {resources} on {hosts}, with min_up {min_up}\n");
     }
     text.extend(readers.iter().map(NewReaders::to_string));
     let own = known.hosts.iter().filter(|(_, host)| !host.follows());

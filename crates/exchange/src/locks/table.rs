@@ -31,8 +31,8 @@ pub fn mention(locks: &Names) -> String {
 /// What it means that a holder is offline.
 pub fn offline_advice(holder: &HostName) -> String {
     format!(
-        "{holder} has gone offline in its turn, so it counts as down, and its change as stopped. \
-         `quorate lock release {holder}` lets the other hosts try that change"
+        "{holder} has gone offline in its turn, so it counts as down, and the rollout of its \
+         change is halted. `quorate lock release {holder}` lets the other hosts try that change"
     )
 }
 

@@ -60,7 +60,7 @@ pub(crate) fn check_name(reader: &mut Reader) {
         reader.refuse(
             FIELD.name,
             message,
-            "write for example `lock: web`, or `lock: []` for no turns",
+            "write for example `lock: web`, or `lock: []` to disable the rolling restart",
         );
     } else if name.chars().count() > NAME_LENGTH_MAX || !name.chars().all(is_allowed) {
         let help = format!(
