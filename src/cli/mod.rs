@@ -159,7 +159,7 @@ enum Command {
     Cancel(Box<cancel::Args>),
     /// Show the state of this host, or of other hosts
     Status(Box<status::Args>),
-    /// Watch the hosts, their health and the deploys in a browser
+    /// Open a dashboard of the hosts, their health and the deploys
     View(Box<view::Args>),
     /// List what has changed or failed, and why
     Events(Box<events::Args>),

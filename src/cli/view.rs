@@ -32,20 +32,20 @@ const NO_LOGIN: &str = "this machine is logged in to no cluster; run `quorate cl
 
 const HELP: &str = "\
 Examples:
-  quorate view                        open the live view of your cluster
+  quorate view                        open the dashboard of your cluster
   quorate view --cluster staging      choose one of several clusters
   quorate view --no-open --port 8000  only print the link, for an ssh tunnel
 
-The page shows hosts, health, deploys and exports, but cannot change anything, so a read-only \
+The dashboard shows hosts, health, deploys and exports, but cannot change anything, so a read-only \
 login is enough. If your login may deploy, you can also click on a host to see its events and \
 error messages. The command needs the package quorate-book, but not Docker or Podman.
 
-The page shows a voter as up whenever its agent is online. To check etcd itself, run `quorate \
+The dashboard shows a voter as up whenever its agent is online. To check etcd itself, run `quorate \
 cluster status`.
 
 Exit codes:
   0  stopped with Ctrl-C
-  1  there is no valid login, or the page cannot be served
+  1  there is no valid login, or the dashboard cannot be served
   2  invalid command line
   3  quorate-book is missing";
 
@@ -56,10 +56,10 @@ pub(super) struct Args {
     /// Print the link, but do not open a browser
     #[arg(long)]
     no_open: bool,
-    /// The port of the page on 127.0.0.1 [default: a free port]
+    /// The port of the dashboard on 127.0.0.1 [default: a free port]
     #[arg(long)]
     port: Option<u16>,
-    /// If you open the live view through a proxy, the proxy's URL [default: detected in a GitHub
+    /// If you open the dashboard through a proxy, the proxy's URL [default: detected in a GitHub
     /// codespace]
     #[arg(long, value_name = "URL")]
     forwarded_url: Option<String>,
@@ -93,7 +93,7 @@ pub(super) fn run(args: &Args) -> CommandResult {
         }
         Err(match status.code() {
             Some(2) => CommandError::usage(
-                "cannot serve the page; check the flags, and the version of quorate-book",
+                "cannot serve the dashboard; check the flags, and the version of quorate-book",
             ),
             Some(_) => CommandError::already_printed(),
             None => CommandError::failed(format!("quorate-book has stopped with {status}")),

@@ -64,13 +64,13 @@ pub(super) struct Args {
     site: Option<PathBuf>,
     #[command(flatten)]
     nodes: NodeFlags,
-    /// Print the link to the live view (a web page of the hosts), but do not open a browser
+    /// Print the link to the dashboard, but do not open a browser
     #[arg(long)]
     no_open: bool,
-    /// The port of the live view [default: a free port]
+    /// The port of the dashboard [default: a free port]
     #[arg(long)]
     port: Option<u16>,
-    /// If you open the live view through a proxy, the proxy's URL [default: detected in a GitHub
+    /// If you open the dashboard through a proxy, the proxy's URL [default: detected in a GitHub
     /// codespace]
     #[arg(long, value_name = "URL")]
     forwarded_url: Option<String>,

@@ -131,10 +131,10 @@ enum Verb {
     /// Run the stages of `quorate test`
     #[command(hide = true)]
     Site(site::Args),
-    /// Serve the page of `quorate view`
+    /// Serve the dashboard of `quorate view`
     #[command(hide = true)]
     View(viewer::real::Args),
-    /// Run the nodes and the page of `quorate dev`
+    /// Run the nodes and the dashboard of `quorate dev`
     #[command(hide = true)]
     Dev(viewer::dev::Args),
     /// Run as a preprocessor of mdBook

@@ -107,7 +107,7 @@ enum Verb {
     },
     /// Check that all commands and flags that quorate's documents mention exist
     Prose,
-    /// Record the README's picture again, on a new cluster named `picture`. This needs Chromium
+    /// Record the README's dashboard again, on a new cluster named `picture`. This needs Chromium
     Picture,
     /// Run as an mdBook preprocessor: read standard input, write standard output
     Preprocess {

@@ -36,7 +36,7 @@ pub struct Args {
     /// The name of the cluster
     #[arg(long)]
     title: String,
-    /// The port of the page, or 0 for a free port
+    /// The port of the dashboard, or 0 for a free port
     #[arg(long)]
     port: u16,
     /// The address at which a proxy serves that port

@@ -44,7 +44,7 @@ impl Figure {
         };
         if let Some(command) = line.strip_prefix("$ ") {
             if self.command.replace(command.to_owned()).is_some() {
-                return Err("a picture has at most one command".into());
+                return Err("the directive `picture` takes at most one command".into());
             }
         } else if let Some((name, role)) = line.split_once(':') {
             self.roles.insert(node(name)?, role.trim().to_owned());

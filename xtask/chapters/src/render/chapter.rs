@@ -92,7 +92,7 @@ pub(crate) fn html(block: &Block, sources: &Sources<'_>) -> String {
             typed("", &place, console, &commands(prompted(console).lines()))
         }
         action if record.is_none() && drawn.is_none() && action.has_output() => {
-            "<div class=\"event\"><p>This picture is not drawn yet.</p></div>\n\n".to_owned()
+            "<div class=\"event\"><p>This diagram is not drawn yet.</p></div>\n\n".to_owned()
         }
         Action::Console(console) => console_html(block, console, steps, sources),
         Action::Event { event, is_reset, .. } => {

@@ -83,7 +83,7 @@ pub(crate) enum Verb {
     /// The exit code is 0 if the cluster is healthy, 1 if it is degraded, and 4 if it does not
     /// exist.
     Status(Status),
-    /// Watch a cluster in a browser, and cause faults with a click
+    /// Open the dashboard of a cluster in a browser, and cause faults with a click
     ///
     /// If there is no cluster yet, this command starts one.
     View(View),
@@ -401,7 +401,7 @@ Examples:
   cargo xtask cluster view --no-open --port 8080   only print its link
 
 A new cluster runs the example `hello`. Ctrl-C stops the viewer, but not the cluster. \
-The page listens on 127.0.0.1. To see it from another machine, forward its port with SSH. \
+The dashboard listens on 127.0.0.1. To see it from another machine, forward its port with SSH. \
 Anyone with its link can kill the nodes and read their logs and exports, but cannot read secrets.")]
 pub(crate) struct View {
     /// Print the link, but do not open a browser

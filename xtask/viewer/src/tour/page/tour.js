@@ -171,7 +171,7 @@ const phaseSentence = (text, phase, other) => {
   if (phase === "failed") return "The nodes are not running.";
   if (phase === "starting") return text.starts_itself ? "Preparing the image for the nodes" : `Starting ${nodes}`;
   if (phase === "ready") return text.starts_itself ? "The blocks of this page start and remove its nodes." : "Ready. Click Run below a block.";
-  const own = text.starts_itself ? "Click Run below the first block. A live picture of the nodes will appear here." : `This page runs on ${nodes}, in containers on your machine.`;
+  const own = text.starts_itself ? "Click Run below the first block. A dashboard of the nodes will appear here." : `This page runs on ${nodes}, in containers on your machine.`;
   return other ? `${own} Starting will remove the nodes of \u201c${other.title}\u201d, with any edits on them.` : own;
 };
 
