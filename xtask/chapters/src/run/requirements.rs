@@ -56,15 +56,15 @@ pub(crate) fn check_allowed(project: &Project, chapter: &Chapter) -> anyhow::Res
     let mut flags = Vec::new();
     if header.has_systemd() && !project.allows_systemd {
         risks.push(
-            "nodes with systemd get the right SYS_ADMIN, with which their commands could control \
-             this machine",
+            "nodes with systemd get the capability SYS_ADMIN, with which their commands could \
+             control this machine",
         );
         flags.push("--allow-systemd");
     }
     if header.has_net_admin() && !project.allows_net_admin {
         risks.push(
-            "nodes with `net_admin` get the right NET_ADMIN, which opens more of this machine's \
-             kernel to their commands",
+            "nodes with `net_admin` get the capability NET_ADMIN, which opens more of this \
+             machine's kernel to their commands",
         );
         flags.push("--allow-net-admin");
     }

@@ -47,7 +47,7 @@ impl std::fmt::Display for MissingRight {
                 channel = shown(channel)
             ),
             MissingRight::NotGranted => {
-                f.write_str("etcd has not granted this host the right yet; retrying")
+                f.write_str("etcd has not granted this host the permission yet; retrying")
             }
         }
     }

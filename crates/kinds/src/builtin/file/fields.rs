@@ -184,7 +184,8 @@ pub(crate) fn check_mode(
                 format!("decimal {written} is octal {meant}: write `{name}: \"{meant}\"`")
             }
             None if ["=u", "=g", "=o"].iter().any(|copy| written.contains(copy)) => {
-                "copy only from a class that no later clause changes, or name the rights".to_owned()
+                "copy only from a class that no later clause changes, or list the permissions"
+                    .to_owned()
             }
             None if written.contains(['=', '+', '-']) => {
                 "write a symbolic mode as for chmod, for instance `u=rw,go=r`".to_owned()
