@@ -62,7 +62,7 @@ fn engine_check_names_what_it_skips_or_doubts() {
     book.write("src/a/b.md", "# B\n");
     assert_has(&book.run("check", 1), &["a-b.md and a/b.md would share"]);
     book.write("src/a/b.md", format!("<!--\nQuorate: nodes = 1\n-->\n{body}"));
-    assert_has(&book.run("check", 1), &["a/b.md:1: a header or a mark starts with"]);
+    assert_has(&book.run("check", 1), &["a/b.md:1: a header or a directive starts with"]);
 }
 
 #[test]

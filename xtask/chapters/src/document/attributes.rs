@@ -26,7 +26,7 @@ pub(crate) fn pair(word: &str) -> (&str, Option<&str>) {
 pub(super) fn parse(text: &str, known: &[&str], at: &At) -> Result<Values, Vec<Problem>> {
     let one = |message: &str| vec![Problem::new(at.clone(), message)];
     if text.contains(|c: char| c.is_control() && !matches!(c, '\t' | '\n')) {
-        return Err(one("the mark contains a control character"));
+        return Err(one("the directive contains a control character"));
     }
     let words = split(text).ok_or_else(|| one("a quote is not closed"))?;
     let string_key = known.iter().find(|key| STRING_KEYS.contains(key));

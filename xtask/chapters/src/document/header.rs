@@ -513,7 +513,7 @@ pub(super) fn parse_duration(text: &str) -> Result<Duration, String> {
 
 /// What a page without a header lacks.
 pub(crate) const NO_HEADER: &str = "the page has no header; add `<!-- quorate: nodes = 1 -->` \
-    before its first mark and shell block, or let `draft` propose the comments";
+    before its first directive and shell block, or let `draft` propose the comments";
 
 #[cfg(test)]
 mod tests {

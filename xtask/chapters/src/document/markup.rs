@@ -543,7 +543,7 @@ pub(crate) fn foreign_directive(source: &Source, line: usize) -> Option<Problem>
     let is_foreign = FOREIGN.is_match(margin(&source.lines[line]).1)
         && Part::comment(&source.lines, line).is_none();
     let text =
-        "this sort of comment is not read; write a header or a mark as `<!-- quorate: … -->`";
+        "this sort of comment is not read; write a header or directive as `<!-- quorate: … -->`";
     is_foreign.then(|| Problem::new(source.at(line), text))
 }
 

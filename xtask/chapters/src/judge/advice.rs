@@ -53,7 +53,7 @@ fn how_to_expect(console: &Console, got: &StepRecord, is_last: bool) -> String {
         format!("add `|| true`, or give each command its code, as in exit={code},0")
     } else {
         format!(
-            "add exit={code} to the block's mark, or give each command its code, as in \
+            "add exit={code} to the block's directive, or give each command its code, as in \
              exit={code},0"
         )
     };

@@ -57,8 +57,8 @@ pub struct Project {
 /// The flags that go before the header of a chapter or a page.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct Overrides {
-    /// Fail at a finding even if the header has `lenient = true`. A finding is a hidden problem,
-    /// such as a command that fails before a pipe, or a server that has stopped
+    /// Count masked failures as errors even if the header has `lenient = true`. Examples are a
+    /// command that fails before a pipe, and a server that has crashed
     #[arg(long, global = true)]
     strict: bool,
     /// Replace a placeholder in the commands with this text; may be given several times

@@ -201,7 +201,7 @@ impl Old {
             let parts = if braces::has_old_key(&code) || (is_in_chapter && is_block(&code)) {
                 let above = lines[..open].iter().rfind(|it| !it.trim().is_empty());
                 let is_marked = above.is_some_and(|it| it.contains("quorate: run "));
-                ensure!(!is_marked, "{}: move the options in braces into the mark", block.at);
+                ensure!(!is_marked, "{}: move the options in braces into the directive", block.at);
                 let words = Words::of(&code);
                 let has_copy = words.has("file") && !code.frame.body.iter().any(|it| is_fence(it));
                 let ends = [lines[open].clone(), lines[close].clone()];

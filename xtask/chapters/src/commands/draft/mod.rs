@@ -86,8 +86,8 @@ pub fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
     match questions.len() {
         0 => eprintln!("{result}"),
         count => eprintln!(
-            "{result}; open questions: {count}. To answer one, write its mark above the block, in \
-             place of any `skip`"
+            "{result}; open questions: {count}. To answer one, write its directive above the \
+             block, in place of any `skip`"
         ),
     }
     Ok(ExitCode::SUCCESS)

@@ -24,7 +24,7 @@ impl PageReader<'_> {
         let (name, rest) = name_and_words(text);
         let Some((_, known_words)) = DIRECTIVES.iter().find(|(known, _)| *known == name) else {
             let names = DIRECTIVES.map(|(known, _)| known);
-            return Err(vec![Problem::unknown(at, "mark", name, &names)]);
+            return Err(vec![Problem::unknown(at, "directive", name, &names)]);
         };
         let parse = |words: &str| Words::parse(words, known_words, &at);
         let first_line = rest.lines().next().unwrap_or_default();
@@ -80,7 +80,7 @@ impl PageReader<'_> {
         });
         let Some(code) = code else {
             let message =
-                format!("the mark `{name}` has no block; only empty lines may stand between");
+                format!("the directive `{name}` has no block; only empty lines may stand between");
             return Err(self.problem_at(comment.span.0, message));
         };
 

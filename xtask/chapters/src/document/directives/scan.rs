@@ -20,7 +20,7 @@ const NO_SHELL_BLOCK: &str = "it is no fenced shell block";
 const INCLUDED: &str = "it is included from another file";
 
 /// The advice for code that cannot run without a directive.
-const ADD_DIRECTIVE: &str = "mark it with `run`, or with `skip \"REASON\"`";
+const ADD_DIRECTIVE: &str = "add the directive `run` or `skip \"REASON\"`";
 
 impl PageReader<'_> {
     /// Reads one page: the chapter itself, or one of the pages that run before it.
@@ -88,7 +88,7 @@ impl PageReader<'_> {
             || (!is_alone && self.lines[last_line].contains("> <!-- quorate:"))
         {
             let message =
-                "a header or a mark starts with `<!-- quorate: `, and has its lines to itself";
+                "a header or a directive starts with `<!-- quorate: `, on lines of its own";
             self.problems.push(Problem::new(self.source.at(line), message));
         }
         self.extend_block_extent(new_block, line);

@@ -226,7 +226,7 @@ impl BlockParser<'_> {
         }
 
         if is_written_by_build && !self.frame.body.is_empty() {
-            self.report("this mark has no further lines, because the build writes its content");
+            self.report("this directive takes no more lines, because the build writes its content");
         }
         if let (Place::Host, Action::Console(console)) = (place, action) {
             self.check_host_commands(console);

@@ -227,7 +227,7 @@ fn shown_output(
     }
     let has_room = console.page.has_prompts && !matches!(console.mode, Mode::Stop { .. });
     if !has_room && console.page.output.is_none() {
-        return Err("the command prints more lines; add a block with the mark `output`".into());
+        return Err("the command prints more lines; add a block with the directive `output`".into());
     }
     Ok(patterns::edits(chapter, block, rows))
 }
