@@ -90,7 +90,7 @@ impl Outcome {
 ///
 /// - libtest: `test result: ok. 3 passed; 0 failed; …`
 /// - The toolkit: `3 passed, 0 failed`
-/// - Examples and book chapters: `1 of 9 blocks drifted, 8 matched in 12 s, …`
+/// - Examples and book chapters: `8 passed, 1 failed, 0 skipped in 12 s, …`
 fn counts_of_line(line: &str) -> Option<Counts> {
     let line = line.trim();
     if let Some(rest) = line.strip_prefix("test result: ") {
@@ -102,14 +102,13 @@ fn counts_of_line(line: &str) -> Option<Counts> {
         });
     }
     let parts: Vec<&str> = line.split(", ").flat_map(|part| part.split(" in ")).collect();
-    if let (Some(passed), Some(failed), 2) =
-        (number(&parts, "passed"), number(&parts, "failed"), parts.len())
-    {
-        return Some(Counts { passed, failed, skipped: 0 });
+    let is_of_book = number(&parts, "skipped").is_some();
+    if parts.len() != 2 && !is_of_book {
+        return None;
     }
-    let failed = parts[0].strip_suffix(" blocks drifted")?.split_once(" of ")?.0.parse().ok()?;
+    // A page skips its blocks on purpose, so only what this machine cannot run counts as skipped.
     let skipped = number(&parts, "chapters cannot run here").unwrap_or(0);
-    Some(Counts { passed: number(&parts, "matched")?, failed, skipped })
+    Some(Counts { passed: number(&parts, "passed")?, failed: number(&parts, "failed")?, skipped })
 }
 
 /// Returns the number before a word, as in `3 passed`.
@@ -201,12 +200,9 @@ mod tests {
             (broke, Some((1, 2, 0))),
             ("7 passed, 1 failed", Some((7, 1, 0))),
             ("  7 passed, 1 failed  ", Some((7, 1, 0))),
-            ("1 of 9 blocks drifted, 8 matched in 12 s, 2 hidden, 0 not run", Some((8, 1, 0))),
-            (
-                "0 of 9 blocks drifted, 5 matched in 3 s, 2 chapters cannot run here",
-                Some((5, 0, 2)),
-            ),
-            ("one of 9 blocks drifted, 8 matched", None),
+            ("8 passed, 1 failed, 3 skipped in 12 s, 2 warnings", Some((8, 1, 0))),
+            ("5 passed, 0 failed, 0 skipped in 3 s, 2 chapters cannot run here", Some((5, 0, 2))),
+            ("8 passed, one failed, 0 skipped in 3 s", None),
             ("1 chapter needed a second try: addresses", None),
             ("2 chapters needed a second try: addresses, tokens", None),
             ("test result: ok", None),

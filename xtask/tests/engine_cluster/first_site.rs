@@ -26,10 +26,8 @@ fn assert_tells_the_example(output: &[u8]) {
     let output = String::from_utf8_lossy(output);
     let [_, story, counts] = &blocks("text")[..] else { panic!("the README has other outputs") };
     // Only the time differs between runs.
-    let (matched, rest) = counts.split_once(" in ").unwrap();
-    let (_, compared) = rest.split_once(" s, ").unwrap();
-    for line in story.lines().chain([matched, compared, "Why the original failed", "graph: etcd1a"])
-    {
+    let (counts, _time) = counts.split_once(" in ").unwrap();
+    for line in story.lines().chain([counts, "Why the original failed", "graph: etcd1a"]) {
         assert!(output.contains(line), "{line} in {output}");
     }
     assert!(!output.contains("/tmp/mgmtC/fA"), "a hidden step is shown: {output}");

@@ -132,7 +132,6 @@ pub(crate) fn print(
         count => format!(", {count} {what}"),
     };
     let warned = some(warnings.len(), if warnings.len() == 1 { "warning" } else { "warnings" });
-    let other = some(counts.other, "other differences") + &warned;
     let known = all.iter().filter(|one| one.is_cached).count();
     let known = some(known, "unchanged chapters skipped");
     let absent = some(absent.len(), "chapters cannot run here");
@@ -150,15 +149,14 @@ pub(crate) fn print(
     }
     let pages = if without_header.len() == 1 { "page" } else { "pages" };
     let pages = some(without_header.len(), &format!("{pages} without a header"));
-    let Counts { total, drifted: wrong, matched, .. } = counts;
-    let start = format!("{wrong} of {total} blocks drifted");
+    // Readers do not see a hidden step, so it is counted apart from those that prove the page.
+    let hidden = some(hidden, "hidden");
     let ran = format!("{compared} compared, {exit_only} only by exit code");
-    let took = took.as_secs_f64();
-    // Readers do not see a hidden step, so it proves nothing about the page.
-    let unseen = all.iter().flat_map(self::matched).filter(|block| block.hide).count();
-    let (matched, hidden) = (matched - unseen, some(hidden, "hidden"));
-    let rest = format!("{ran}{hidden}, {not_run} not run{pages}{known}");
-    println!("{start}, {matched} matched in {took:.0} s{other}{absent}, {rest}");
+    println!("blocks     {ran}{hidden}, {not_run} not run");
+
+    let (passed, failed) = (counts.matched, counts.drifted + counts.other);
+    let result = format!("{passed} passed, {failed} failed, {not_run} skipped");
+    println!("{result} in {:.0} s{warned}{absent}{pages}{known}", took.as_secs_f64());
     drifted.is_empty()
 }
 
