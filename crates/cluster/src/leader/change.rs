@@ -149,7 +149,7 @@ pub fn build_nomination(
         uuid: cluster.map(|one| one.uuid.clone()).unwrap_or_default(),
         token: cluster.map(|one| one.token.clone()).unwrap_or_default(),
         initial_cluster: flags::initial_cluster(list, (id, &own)),
-        members_only: seen.has_all_member_records() && noted(seen, &ticket.host).is_some(),
+        members_only: seen.knows_keys_of_members_except(id) && noted(seen, &ticket.host).is_some(),
     }
 }
 
@@ -194,7 +194,7 @@ pub fn history_entry(ticket: &ChangeRecord, outcome: &str, now_seconds: u64) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::leader::clocks::tests::{learner, look, offer, voter};
+    use crate::leader::clocks::tests::{agent, learner, look, offer, voter};
     use crate::leader::decide::{Learner, SpareHost, Voter};
     use crate::records::keys::PerHost;
     use crate::topology::records::Versioned;
@@ -242,6 +242,27 @@ mod tests {
             check_ticket(&seen, &promote, &calm(), Duration::ZERO),
             TicketOutcome::Done(None)
         );
+    }
+
+    #[test]
+    fn new_member_admits_only_members_if_all_have_keys() {
+        for (founders_key, is_restricted) in [("key of h1", true), ("", false)] {
+            // The founder has no record yet, and the reply to the addition of h2 was lost.
+            let mut seen = look();
+            for (host, key) in [("h1", founders_key), ("h2", "key of h2")] {
+                let (host, mut stored) = agent(host);
+                stored.record.key = key.into();
+                seen.records.hosts.insert(host, stored);
+            }
+            seen.records.spares.insert("h2".into(), offer("h2", 5));
+            let add =
+                new_ticket(&Action::AddLearner { host: "h2".into() }, &seen, "h1", 0).unwrap();
+            seen.members.push(Member { peer: add.peer.clone(), ..learner(2, "") });
+
+            let outcome = check_ticket(&seen, &add, &calm(), Duration::ZERO);
+            let TicketOutcome::Done(Some(nomination)) = outcome else { panic!("{outcome:?}") };
+            assert_eq!(nomination.members_only, is_restricted);
+        }
     }
 
     #[test]

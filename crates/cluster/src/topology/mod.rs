@@ -197,11 +197,17 @@ impl Topology {
         missing
     }
 
-    /// Whether the store has the public key of every member. Only agents that use member
-    /// certificates provide a key. So if all keys are there, etcd can require such certificates
-    /// without locking a member out.
-    pub fn has_all_member_records(&self) -> bool {
-        self.members.iter().all(|member| self.records.members_with_key.contains(&member.id))
+    /// Whether the public key of every member except `newcomer` is known. Only agents that use
+    /// member certificates provide a key. So if all keys are there, etcd can require such
+    /// certificates without locking a member out.
+    pub fn knows_keys_of_members_except(&self, newcomer: u64) -> bool {
+        // The controller writes the missing records only in a round without a change.
+        let unrecorded = self.missing_member_records();
+        self.members.iter().all(|member| {
+            member.id == newcomer
+                || self.records.members_with_key.contains(&member.id)
+                || unrecorded.iter().any(|(id, _)| *id == member.id)
+        })
     }
 
     /// Returns the store keys that can be deleted: records of former members, and leave requests
