@@ -1,6 +1,7 @@
 //! Decides which deploy a host loads, and whether it gets a trial. This file is pure.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -202,7 +203,7 @@ impl Selection {
             rolled_back: self.rolled_back_deploys(),
             failed: self.failed_deploys(),
             abandoned: self.cut_off_by().collect(),
-            confirmed: BTreeSet::new(),
+            confirmed: Arc::default(),
             suspects: self.suspects_for(deploy),
             notices: Some(notices.unwrap_or_default()),
             is_fallback: self.known.is_none(),

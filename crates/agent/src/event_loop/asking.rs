@@ -56,7 +56,7 @@ impl Agent {
             return false;
         }
         let due = forecasts.into_iter().filter(|forecast| forecast.held.is_none());
-        self.undos.confirmed = due.map(|forecast| forecast.resource).collect();
+        self.undos.confirmed = Arc::new(due.map(|forecast| forecast.resource).collect());
         true
     }
 

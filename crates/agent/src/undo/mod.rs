@@ -31,7 +31,7 @@ pub(super) struct Undos {
     /// The number of the graph whose undos a dry run has last shown, and their conditions.
     pub(super) previewed: Option<(u64, Conditions)>,
     /// The resources whose undos the user of `quorate apply` has seen, and has confirmed.
-    pub(super) confirmed: BTreeSet<String>,
+    pub(super) confirmed: Arc<BTreeSet<String>>,
     /// The digest of the site at the last review.
     pub(super) reviewed_site: Option<Arc<str>>,
     /// How many declared resources have a held change.

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use super::Deploy;
 use crate::ledger;
@@ -27,7 +28,7 @@ pub struct History {
     /// What the deploys and rollbacks have shown. `None` with a local graph file.
     pub notices: Option<Vec<Notice>>,
     /// The resources whose undos the user of `quorate apply` has seen, and has confirmed.
-    pub confirmed: BTreeSet<String>,
+    pub confirmed: Arc<BTreeSet<String>>,
     /// Whether the host has started without its store. A newer deploy than the running one has then
     /// not passed its trial.
     pub is_fallback: bool,

@@ -17,7 +17,7 @@ pub struct Widenings(Mutex<WideningState>);
 pub(crate) struct WideningState {
     pub(crate) history: Arc<History>,
     /// The resources that the user of `quorate apply` has confirmed.
-    pub(crate) confirmed: BTreeSet<String>,
+    pub(crate) confirmed: Arc<BTreeSet<String>>,
     pub(crate) withheld: BTreeSet<ResourceId>,
     /// The deploy that has last taken readers from each path.
     pub(crate) narrowed_by: BTreeMap<PathBuf, Deploy>,
@@ -52,7 +52,7 @@ impl Widenings {
     pub fn take_confirmations(
         &self,
         history: &Arc<History>,
-        confirmed: &BTreeSet<String>,
+        confirmed: &Arc<BTreeSet<String>>,
     ) -> BTreeSet<ResourceId> {
         let mut state = self.state();
         if state.history == *history && state.confirmed == *confirmed {
