@@ -25,7 +25,7 @@ use quorate_engine::graph::Program;
 use quorate_exchange::questions::Decision;
 use quorate_fleet::CommandError;
 use quorate_fleet::connection::block_on;
-use quorate_fleet::deploy::secrets::refuse_flawed;
+use quorate_fleet::deploy::secrets::{refuse_flawed, sites_with_secrets};
 use quorate_fleet::deploy::source::{self, Source};
 use quorate_fleet::once::{self, Choices};
 use quorate_fleet::progress::{interruptible, result_line};
@@ -316,7 +316,7 @@ impl Args {
         source: &Source,
         host: &Listed,
     ) -> Result<BTreeMap<String, Secret>, CommandError> {
-        let sites = source.sites();
+        let sites = sites_with_secrets(&source.directory);
         let site = source.directory.graph_file(&host.me.host).and_then(|name| sites.get(name));
         let mut texts = BTreeMap::new();
         for secret in site.iter().flat_map(|site| site.secrets_of(host.host())) {

@@ -236,7 +236,7 @@ impl Secrets {
 }
 
 /// The sites of a directory that have secrets, by name.
-fn sites_with_secrets(directory: &Directory) -> BTreeMap<&str, expand::Source> {
+pub fn sites_with_secrets(directory: &Directory) -> BTreeMap<&str, expand::Source> {
     // Compiling a large site takes long, and most directories have no age file.
     let mut contents = directory.paths().filter_map(|path| directory.read(path));
     if !contents.any(Secret::is_age_file) {
