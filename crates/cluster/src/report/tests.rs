@@ -367,9 +367,9 @@ fn status_names_members_with_a_vulnerable_etcd() {
     scene.records().auth = Some(crate::etcd::users::AuthRecord::new(true, "h1", NOW, [].into()));
     let text = text::render(&scene.report());
     assert!(text.contains("\nwarning    etcd on h2 has known vulnerabilities"), "{text}");
-    let cluster = scene.report().cluster.unwrap();
-    assert_eq!(cluster.vulnerable, ["h2"]);
-    assert!(cluster.unfixed.is_empty());
+    let reported = scene.report().cluster.unwrap();
+    assert_eq!(reported.vulnerable, ["h2"]);
+    assert!(reported.unfixed.is_empty());
 
     scene.members.get_mut(&id(2)).unwrap().version = Version::parse("3.5.37");
     assert!(!text::render(&scene.report()).contains("warning"));

@@ -99,7 +99,9 @@ pub(crate) fn difference(old: &[u8], new: &[u8]) -> Difference {
 }
 
 fn common_prefix(one: &[u8], other: &[u8]) -> usize {
-    let blocks = one.chunks_exact(COMPARED_BYTES).zip(other.chunks_exact(COMPARED_BYTES));
+    let (our_blocks, _) = one.as_chunks::<COMPARED_BYTES>();
+    let (their_blocks, _) = other.as_chunks::<COMPARED_BYTES>();
+    let blocks = our_blocks.iter().zip(their_blocks);
     let length = COMPARED_BYTES * blocks.take_while(|(ours, theirs)| ours == theirs).count();
     let bytes = one[length..].iter().zip(&other[length..]);
     length + bytes.take_while(|(ours, theirs)| ours == theirs).count()
