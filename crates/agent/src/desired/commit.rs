@@ -72,6 +72,7 @@ impl Desired {
                 self.accept_newest();
                 // The candidate was just expanded with the current inputs.
                 self.tasks.remove(&Task::Expand);
+                self.effects.push_back(Effect::NewSite);
                 self.commit(candidate);
                 self.effects.push_back(Effect::Accepted);
             }

@@ -31,6 +31,8 @@ pub enum Effect {
     WholenessChecked {
         has_become_whole: bool,
     },
+    /// The following graph is from a new file or deploy, whichever input has caused the attempt.
+    NewSite,
     /// The newest file or deploy runs.
     Accepted,
     /// The newest file or deploy does not run, for this reason.

@@ -184,6 +184,19 @@ fn rejected_file_runs_once_the_labels_suit_it() {
     assert_eq!(desired.error(), None);
 }
 
+#[test]
+fn late_accepted_site_is_announced_before_its_graph_runs() {
+    let mut desired = running(PLAIN);
+    offer(&mut desired, &format!("{PLAIN}{TWICE_FOR_WEB}"));
+    assert_eq!(effects(&mut desired), ["rejected"]);
+
+    set_role(&mut desired, "db");
+    let engine = Engine::new(scheduler::Options { converged_after: None });
+    let mut following = std::iter::from_fn(|| desired.next_effect(Duration::ZERO, &engine));
+    assert!(following.any(|effect| matches!(effect, Effect::NewSite)));
+    assert!(following.any(|effect| matches!(effect, Effect::Run(_))));
+}
+
 /// A host whose new program lacks the answer for `/new`.
 fn waiting_for_an_answer() -> Desired {
     let mut desired = undecided();

@@ -20,6 +20,7 @@ use crate::exchange::operator_settings::writable_store;
 use crate::graph_file::read::FileChange;
 use crate::graph_file::{AfterRead, Loaded, log_failed_reload, warn_each};
 use crate::state_files;
+use quorate_base::events::Cause;
 use quorate_engine::scheduler::Event;
 
 /// Work that is done once after the last effect, however many effects have asked for it.
@@ -59,6 +60,15 @@ impl Agent {
         if deferred.has_expanded {
             self.forget_removed_value_senders();
             self.watch_site_files().await;
+        }
+    }
+
+    /// A label or an export can make a rejected site acceptable. The changes that follow still
+    /// belong to that site, and so must take their turn in a rolling restart.
+    fn note_new_site(&mut self) {
+        let cause = &mut self.executor.causes.input;
+        if !matches!(*cause, Cause::Deploy | Cause::Edit | Cause::Start) {
+            *cause = if self.deploys.is_some() { Cause::Deploy } else { Cause::Edit };
         }
     }
 
@@ -149,6 +159,7 @@ impl Agent {
             Effect::WholenessChecked { has_become_whole } => {
                 self.update_wholeness(has_become_whole).await
             }
+            Effect::NewSite => self.note_new_site(),
             Effect::Accepted => {
                 self.graph_file.restart_read(self.desired.source());
                 if let Some(deploys) = &mut self.deploys {
