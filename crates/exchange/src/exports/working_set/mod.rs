@@ -25,7 +25,9 @@ use serde::{Deserialize, Serialize};
 use self::grace::GracePeriods;
 pub use self::grace::{BUSY_PERIOD, PROMPT_MAX};
 use super::collector::{AwaitedExport, EarlierVersion};
+use super::records::host::SESSION_SECONDS;
 use super::records::keys::{self, Key};
+use super::records::record::Life;
 use super::roster::{BodyFilter, Lookup, PublishedExport, Roster};
 use super::{Address, Content, Export, ExportTopic, Exports, ReasonCode, sealing};
 use quorate_base::ident::HostName;
@@ -206,7 +208,7 @@ impl WorkingSet {
             if is_first_read && self.grace_periods.is_outage_recent(published.life, reader.now) {
                 self.grace_periods.start(address, published.life, reader.now);
             }
-            if published.life.is_short() {
+            if matches!(published.life, Life::For(seconds) if seconds < SESSION_SECONDS) {
                 self.unleased.insert(address.clone());
             }
             return;
