@@ -54,8 +54,15 @@ impl EditGroups {
 async fn run_in_order(edits: Vec<WaitingEdit>) -> Vec<RunEnd> {
     let mut ended = Vec::with_capacity(edits.len());
     let mut group = Vec::new();
-    let cache = EditCache::default();
+    let mut cache = EditCache::default();
+    let mut cached_graph = None;
     for WaitingEdit { mut run, is_guarded } in edits {
+        // A cache describes one graph, but an edit can still be waiting when the next one starts.
+        let graph = &run.ready.context.in_graph.graph;
+        if !cached_graph.as_ref().is_some_and(|cached| Arc::ptr_eq(cached, graph)) {
+            cache = EditCache::default();
+            cached_graph = Some(Arc::clone(graph));
+        }
         run.ready.context.cache = cache.clone();
         if is_guarded {
             ended.extend(run_together(std::mem::take(&mut group)).await);

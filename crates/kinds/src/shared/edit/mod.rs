@@ -123,7 +123,9 @@ pub(crate) fn content_part(
         // A draft has never been in the file. The edits of a group all name the same content, which
         // then gets only one copy.
         let on_disk = cx.edits.as_ref().and_then(|group| group.content_on_disk());
-        overwritten.replace(lost.map(|(old, _)| on_disk.unwrap_or(old).to_vec()));
+        let replaced = lost.map(|(old, _)| on_disk.unwrap_or(old));
+        let copy = replaced.filter(|content| content.len() as u64 <= COPY_BYTES_MAX);
+        overwritten.replace(copy.map(<[u8]>::to_vec));
 
         let can_exist =
             || (old.is_some() || new.is_some()) && path.parent().is_some_and(Path::exists);
