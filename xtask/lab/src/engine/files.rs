@@ -7,7 +7,7 @@ use futures_util::StreamExt;
 
 use super::{Answer, Backend, Engine, EngineError, ExecRequest, without_time_limit};
 
-/// The largest archive that goes through a shell. Linux limits one argument to 128 KiB.
+/// The largest archive that goes through a shell. Linux limits one variable to 128 KiB.
 const SHELL_ARCHIVE_BYTES_MAX: usize = 64 << 10;
 /// The bits of a file's mode that do not say its type, in the engine's format.
 const PERMISSION_BITS: u32 = 0o777;
@@ -46,8 +46,10 @@ impl Engine {
         if let Ok(archive) = archive(entries)
             && archive.len() <= SHELL_ARCHIVE_BYTES_MAX
         {
-            let script = r#"printf %s "$2" | base64 -d | tar -xf - -C "$1""#;
-            if self.try_script(id, script, &[folder, &STANDARD.encode(archive)]).await.is_some() {
+            // Every user of the machine could read an argument.
+            let env = vec![format!("ARCHIVE={}", STANDARD.encode(archive))];
+            let script = r#"printf %s "$ARCHIVE" | base64 -d | tar -xf - -C "$1""#;
+            if self.try_script(id, script, folder, env).await.is_some() {
                 return Ok(());
             }
         }
@@ -56,17 +58,22 @@ impl Engine {
 
     /// Reads a regular file in the container's open shell. After `None`, use [`Engine::download`].
     pub(crate) async fn read_in_open_shell(&self, id: &str, path: &str) -> Option<Vec<u8>> {
-        self.try_script(id, r#"[ -f "$1" ] && [ ! -L "$1" ] && cat "$1""#, &[path]).await
+        self.try_script(id, r#"[ -f "$1" ] && [ ! -L "$1" ] && cat "$1""#, path, Vec::new()).await
     }
 
     /// The output of a script, if this is a running container and the script succeeds.
-    async fn try_script(&self, id: &str, script: &str, arguments: &[&str]) -> Option<Vec<u8>> {
+    async fn try_script(
+        &self,
+        id: &str,
+        script: &str,
+        argument: &str,
+        env: Vec<String>,
+    ) -> Option<Vec<u8>> {
         if self.is_local() {
             return None;
         }
-        let words = [&["sh", "-c", script, "sh"][..], arguments].concat();
-        let argv = words.into_iter().map(str::to_owned).collect();
-        let running = self.exec_in_open_shell(id, ExecRequest { argv, env: Vec::new() });
+        let argv = ["sh", "-c", script, "sh", argument].map(str::to_owned).to_vec();
+        let running = self.exec_in_open_shell(id, ExecRequest { argv, env });
         let (exit, output) = tokio::time::timeout(self.step_limit(), running).await.ok()?.ok()?;
         (exit == 0).then_some(output)
     }
