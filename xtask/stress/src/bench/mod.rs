@@ -53,6 +53,7 @@ pub(crate) struct Args {
     /// Rows of `bench growth`:
     ///   files, lines, regexp, settings, keys, outputs, roles, variables, exports, groupby, rules
     ///                  commands that add, change and remove a few of these, and ten times as many
+    ///   services       a release of 5 services with probes on one host, and of 50
     ///   explain-memory an agent's memory during `collect explain`
     ///   export-memory  an agent's memory with up to 128 MB of exports
     ///   cfengine       1,000 lines in one file, beside CFEngine
