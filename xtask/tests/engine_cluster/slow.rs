@@ -27,3 +27,14 @@ fn engine_long_wait_ends_when_the_first_node_fails() {
     assert!(text.contains("-h1 exited with code 1: it printed nothing"), "{text}");
     assert_eq!(demo.left(), [""; 0]);
 }
+
+#[test]
+#[ignore = "needs a container engine"]
+fn engine_failed_up_keeps_no_node_that_waits_for_a_token() {
+    need_engine();
+    let demo = Named::new("tokenless");
+    let up = ["up", "--nodes", "2", "--voters", "1", "--keep-on-failure", "--agent", "/bin/false"];
+    demo.expect(6, &up);
+    let left = demo.left().join(" ");
+    assert!(left.contains("-h1") && !left.contains("-h2"), "{left}");
+}

@@ -17,7 +17,7 @@ mod ready;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::Once;
+use std::sync::{Mutex, Once};
 use std::time::Instant;
 
 use self::created::{Created, Object};
@@ -145,6 +145,8 @@ struct Startup<'a> {
     owner: Owner,
     created: Created,
     readiness: Readiness<'a>,
+    /// The new hosts that have received their join token.
+    admitted: Mutex<Vec<String>>,
 }
 
 impl<'a> Startup<'a> {
@@ -166,6 +168,7 @@ impl<'a> Startup<'a> {
             owner: lock::me(),
             created: Created::default(),
             readiness: Readiness::new(engine, &wanted.cluster, stop, options.keep_on_failure),
+            admitted: Mutex::default(),
         }
     }
 
@@ -183,6 +186,7 @@ impl<'a> Startup<'a> {
                 // Without a marker, the next `gc` would remove the cluster as a leftover.
                 let listed = find::all(self.engine).await?;
                 if let Some(place) = listed.of(&self.wanted.cluster).place() {
+                    self.remove_waiting_nodes(&place).await?;
                     self.create_marker(&place).await?;
                 }
                 Err(failure)

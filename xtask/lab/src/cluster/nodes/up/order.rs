@@ -4,6 +4,7 @@
 //! intended voters have formed the cluster. With TLS, a new node's agent waits for its join token,
 //! and so its container can start earlier, while the processors would be idle.
 
+use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
@@ -113,8 +114,34 @@ impl Startup<'_> {
         let hosts = hosts_of(steps);
         let mut nodes = ours.nodes();
         nodes.retain(|(host, _)| hosts.contains(host));
-        let handovers = nodes.iter().map(|(_, node)| token::hand_over(self.engine, node, token));
+        let handovers = nodes.into_iter().map(async |(host, node)| {
+            token::hand_over(self.engine, node, token).await?;
+            self.admitted_hosts().push(host);
+            anyhow::Ok(())
+        });
         self.stop.race(try_join_all(handovers)).await.map(drop)
+    }
+
+    fn admitted_hosts(&self) -> MutexGuard<'_, Vec<String>> {
+        self.admitted.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Removes the nodes that still wait for their token, because no later command would hand it
+    /// out. Their agents have never run, and the next `up` creates them again.
+    pub(super) async fn remove_waiting_nodes(&self, place: &Place) -> anyhow::Result<()> {
+        let cluster = &self.wanted.cluster;
+        let mut joining = Vec::from_iter(&self.steps);
+        joining.retain(|step| self.needs_token(step, place));
+        let mut waiting = hosts_of(&joining);
+        waiting.retain(|host| !self.admitted_hosts().contains(host));
+
+        for host in waiting {
+            self.engine.remove_container(&names::container(cluster, &host)).await?;
+            if self.wanted.persist {
+                self.engine.remove_volume(&names::state(cluster, &host)).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Runs these steps in parallel, and returns the first error. It waits for the other steps even
