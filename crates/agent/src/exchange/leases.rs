@@ -60,8 +60,8 @@ impl Leases {
     ///
     /// Each lease is recorded under a key in the store, so that a restarted agent can find its
     /// leases. The parameter `there` holds these recorded leases, indexed by TTL. For each TTL:
-    /// - If the TTL is required and has a recorded lease, the method reuses that lease. The lease of
-    ///   a short lifetime is replaced unless it is known to have the right length.
+    /// - If the TTL is required and has a recorded lease, the method reuses that lease. The lease
+    ///   of a short lifetime is replaced unless it is known to have the right length.
     /// - If the TTL is required but has no recorded lease, the method creates a lease and a key.
     /// - If the TTL is no longer required, the method deletes its key after [`UNUSED_MAX`].
     ///

@@ -140,7 +140,8 @@ impl<'a> Readiness<'a> {
 
         if self.keeps_nodes {
             text.push_str(&format!(
-                " The nodes that have started an agent were kept; remove them with cargo xtask cluster{} down.",
+                " The nodes that have started an agent were kept; remove them with \
+                 cargo xtask cluster{} down.",
                 names::flag(self.cluster)
             ));
         } else {
