@@ -256,8 +256,9 @@ async fn busy_host_may_be_silent_beyond_its_short_lifetime() {
     let one = site.start("h1", &[lasting(2)]);
     let two = site.start("h2", &[]);
     shows(&two, &["h1 a 1"]).await;
-    // Both end before the renewal of the presence record, which would be a second slow read.
-    for (delay_ms, seconds) in [(200, 5), (3000, 10)] {
+    // The host also renews the lease that older agents follow. The two slow reads in a row then
+    // keep it silent for more than 3 s.
+    for (delay_ms, seconds) in [(200, 5), (1600, 10)] {
         site.delay("h1", delay_ms);
         keeps_showing(&two, &["h1 a 1"], seconds).await;
     }
