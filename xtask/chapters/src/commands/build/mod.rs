@@ -336,7 +336,8 @@ mod tests {
     fn each_program_compiles_only_its_own_libraries() {
         for (package, needed, foreign) in [
             ("quorate", "etcd-client", ["mdbook", "bollard"]),
-            ("xtask", "bollard", ["mdbook", "etcd-client"]),
+            // The benchmarks are in this package, and talk to etcd.
+            ("xtask", "bollard", ["mdbook", "quorate-cluster"]),
             ("quorate-book", "mdbook-driver", ["rcgen", "etcd-client"]),
         ] {
             let reached = dependencies(package);
