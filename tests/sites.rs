@@ -378,7 +378,7 @@ collect: [{rule: r, kind: value, where: {if: not labels.tls}}]
     site.write("site.yaml", text);
     let agent = start(&site);
     for warning in
-        ["t, the line `#jinja2:`", "t, a text such", "`export.set`, a text", "rule r, a text"]
+        ["t, the line `#jinja2:`", "t, a string such", "`export.set`, a string", "rule r, a string"]
     {
         wait_with(
             || format!("{warning}\n{}", agent.log()),

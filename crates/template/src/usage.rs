@@ -46,7 +46,7 @@ impl Use {
             Use::EqualsNumberFact => {
                 "this fact is a number, so it never equals a string; remove the quotes"
             }
-            _ => "a text such as \"false\", \"no\" or \"0\" counts as true; add `| bool`",
+            _ => "a string such as \"false\", \"no\" or \"0\" counts as true; add `| bool`",
         }
     }
 }

@@ -19,7 +19,7 @@ const ANSWER: i64 = 42;
 
 const FIELDS: &[FieldDef] = &[
     FieldDef::flag("bool", "a boolean"),
-    FieldDef::text("str", "a text"),
+    FieldDef::text("str", "a string"),
     FieldDef::text("anotherstr", "another text"),
     FieldDef::int("int", "a whole number of 64 bits"),
     FieldDef::int("int8", "a whole number of 8 bits"),

@@ -93,11 +93,11 @@ impl Difference {
                 "write the keys out in their order, or sort them with `dictsort`",
             ),
             Difference::Numeral => (
-                format!("{branch}: it reads a value in {name} as a number, not as a text"),
+                format!("{branch}: it reads a value in {name} as a number, not as a string"),
                 "put the value in quotes, or convert it with `| int` or `| float`",
             ),
             Difference::ComputedNumber => (
-                format!("{branch}: a number that {name} computes is a text there"),
+                format!("{branch}: a number that {name} computes is a string there"),
                 "convert it with `| int` or `| string` where you read it",
             ),
             Difference::NoValue => (

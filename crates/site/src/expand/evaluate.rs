@@ -482,7 +482,7 @@ impl<'a> Scope<'a> {
             Some(Value::Bool(holds) | Value::Word(holds)) => return Ok(holds),
             Some(Value::None) => return Ok(false),
             Some(Value::Str(_) | Value::Unquoted(_) | Value::Hidden) => {
-                ("a text", "compare it, or convert it with `| bool`")
+                ("a string", "compare it, or convert it with `| bool`")
             }
             Some(Value::Int(_) | Value::Float(_)) => ("a number", "compare it, as in `> 0`"),
             Some(Value::List(_) | Value::Map(_)) | None => {

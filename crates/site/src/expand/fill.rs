@@ -381,7 +381,7 @@ impl Filler<'_> {
             Some(Value::Str(name) | Value::Unquoted(name)) if !name.is_empty() => Some(name),
             Some(_) => {
                 self.sink
-                    .add(Diagnostic::error(form.span, "`name` takes a text that is not empty"));
+                    .add(Diagnostic::error(form.span, "`name` takes a string that is not empty"));
                 None
             }
         }

@@ -147,7 +147,7 @@ impl<'a> Filler<'a> {
             let takes_string = field.ty == FieldType::Str;
             let is_collection = matches!(value, Some(Value::Map(_) | Value::List(_)));
             if taint.has_map && takes_string && is_collection {
-                let message = format!("`{}` takes a text, not a map or a list", field.name);
+                let message = format!("`{}` takes a string, not a map or a list", field.name);
                 let help = format!("name one key of {}", taint.names());
                 return Err(Failure::Other(Diagnostic::error(span, message).with_help(help)));
             }

@@ -280,7 +280,7 @@ impl Text {
 }
 
 pub(super) const NO_FILE: &str =
-    "put the file into templates/ beside this file; a text belongs in `content`";
+    "put the file into templates/ beside this file; literal text belongs in `content`";
 
 pub(super) struct TemplateChoice {
     pub(super) name: Form,

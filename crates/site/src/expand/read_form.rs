@@ -13,7 +13,7 @@ use quorate_template::{
 /// The help for a template or an expression that Jinja cannot read.
 fn help_for_syntax(source: &str) -> String {
     if !is_template(source) {
-        return "compare with `==`, combine with `and`, `or` and `not`, and put texts in quotes"
+        return "compare with `==`, combine with `and`, `or` and `not`, and put strings in quotes"
             .to_owned();
     }
     if source.matches("{{").count() > source.matches("}}").count() {

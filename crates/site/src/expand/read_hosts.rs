@@ -74,7 +74,7 @@ impl Reader<'_> {
             let found = Diagnostic::error(value.span, format!("`{key}` cannot be a template"));
             self.sink.add(found.with_help(match key {
                 "template" => {
-                    "name a fixed file, and choose with `if`; a text belongs in `content`"
+                    "name a fixed file, and choose with `if`; literal text belongs in `content`"
                 }
                 _ => "write it out, and choose with `if`",
             }));

@@ -85,7 +85,7 @@ impl Reader<'_> {
         let written = file.get(place.start..place.end).unwrap_or_default();
 
         if *plain && text.is_empty() {
-            let help = "put a text that starts with `#` in quotes; for an empty file, write \"\"";
+            let help = "put a string that starts with `#` in quotes; for an empty file, write \"\"";
             self.mistake(key.span, "`content` has no value, so it has no effect", help);
         } else if *plain && written.trim().contains('\n') {
             self.mistake(

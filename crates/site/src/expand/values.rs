@@ -145,7 +145,7 @@ pub(super) fn same_shape(
         }
         (Value::List(_), ..) => (shape(new).to_owned(), "write a list, as in `[VALUE]`"),
         (_, Value::Bool(_) | Value::Word(_), _) => {
-            (shape(new).to_owned(), "put it in quotes to get a text")
+            (shape(new).to_owned(), "put it in quotes to get a string")
         }
         _ => (shape(new).to_owned(), "give it the same shape as the default"),
     };

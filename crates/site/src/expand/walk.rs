@@ -266,7 +266,7 @@ impl Walk<'_> {
         } else {
             return Ok(());
         };
-        Err(error.with_help("use shorter loops and smaller texts"))
+        Err(error.with_help("use shorter loops and strings"))
     }
 
     /// Lets the templates of a frame read an output. They get the placeholder `<output NAME>` in a

@@ -54,7 +54,7 @@ impl Fault {
     }
 
     pub(crate) fn too_much() -> Self {
-        Fault::fatal(TOO_MUCH, "use shorter loops and smaller texts")
+        Fault::fatal(TOO_MUCH, "use shorter loops and strings")
     }
 
     /// Replaces the message.

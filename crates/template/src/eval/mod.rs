@@ -240,7 +240,7 @@ impl<'v> Run<'v> {
     /// Checks the key of a new entry, and pays for the entry.
     pub(super) fn key(&mut self, key: Val<'v>) -> Result<Key<'v>, TemplateError> {
         let scalar =
-            key.scalar().ok_or_else(|| expected("a text or a whole number as key", &key))?;
+            key.scalar().ok_or_else(|| expected("a string or a whole number as key", &key))?;
         self.pay(4 * STEP + written(scalar).len())?;
         Ok(Key(key))
     }

@@ -27,7 +27,7 @@ impl<'v> Run<'v> {
     /// Checks that a value is a text, and pays for reading it.
     pub(crate) fn str<'s>(&mut self, value: &'s Val<'v>) -> Result<&'s str, TemplateError> {
         let text =
-            value.as_str().ok_or_else(|| expected("a text, as `| string` gives it", value))?;
+            value.as_str().ok_or_else(|| expected("a string, as `| string` gives it", value))?;
         self.pay(text.len().saturating_mul(SLOW)).map(|()| text)
     }
 

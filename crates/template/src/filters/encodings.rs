@@ -15,7 +15,7 @@ pub(super) static FILTERS: &[Pipe] = &[
     pipe("b64decode", &[], 0, |run, of, _| {
         let bytes = STANDARD.decode(run.spelt(of)?.replace(char::is_whitespace, ""));
         let text = bytes.ok().and_then(|bytes| String::from_utf8(bytes).ok());
-        let why = "`b64decode` needs a text in Base64; use `source` for binary files";
+        let why = "`b64decode` needs a string in Base64; use `source` for binary files";
         run.string(&text.ok_or_else(|| wrong(why))?)
     }),
     pipe("b64encode", &[], 0, |run, of, _| retext(run, of, |text| STANDARD.encode(text))),

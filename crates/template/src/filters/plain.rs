@@ -82,7 +82,7 @@ fn integer<'v>(run: &mut Run<'v>, of: &Val<'v>, given: Given<'_, 'v>) -> Found<'
     let number = whole.parse().ok().filter(|_| fraction.bytes().all(|byte| byte.is_ascii_digit()));
     // A list as the default would let `map` nest lists.
     given[0].as_ref().map(scalar).transpose()?;
-    let why = "the filter `int` got a text that is no number; give a default, as in `int(0)`";
+    let why = "the filter `int` got a string that is not a number; give a default, as in `int(0)`";
     number.map(Val::Int).or_else(|| given[0].clone()).ok_or_else(|| wrong(why))
 }
 
@@ -305,7 +305,7 @@ fn unique<'v>(run: &mut Run<'v>, of: &Val<'v>, given: Given<'_, 'v>) -> Found<'v
         _ => None,
     });
     if !keys.all(|text| texts.insert(text)) {
-        run.surprise("`unique` keeps texts that differ only in case, but Jinja drops them");
+        run.surprise("`unique` keeps strings that differ only in case, but Jinja drops them");
     }
     Ok(new)
 }

@@ -88,7 +88,7 @@ pub(super) static METHODS: &[Pipe] = &[
     }),
 ];
 
-const NO_SEPARATOR: &str = "the separator is empty; `| list` gives the characters of a text";
+const NO_SEPARATOR: &str = "the separator is empty; `| list` gives the characters of a string";
 
 fn is_space(letter: char) -> bool {
     letter.is_whitespace() || matches!(letter, '\x1c'..='\x1f')

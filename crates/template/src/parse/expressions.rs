@@ -93,7 +93,7 @@ impl Reader<'_> {
                     let entries =
                         of.keys.iter().zip(&of.values).map(|(key, of)| match value(key) {
                             Ok(key @ Value::Str(_)) => Ok([Expr::Is(key), self.expr(of)?]),
-                            _ => Err("the keys of a map must be fixed texts in quotes".into()),
+                            _ => Err("the keys of a map must be fixed strings in quotes".into()),
                         });
                     Expr::Map(entries.collect::<Result<_, CompileError>>()?)
                 }

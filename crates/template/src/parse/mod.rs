@@ -160,7 +160,9 @@ impl<'a> Reader<'a> {
             Some(options) if !self.file.path.is_empty() || is_template(rest) => {
                 self.spacing.set(options)?;
                 if self.spacing.has_false_text {
-                    self.warn("\"false\" is a text and counts as true; write False without quotes");
+                    self.warn(
+                        "\"false\" is a string and counts as true; write False without quotes",
+                    );
                 }
                 self.file.source = rest.into();
                 self.file.lines_before = 1;

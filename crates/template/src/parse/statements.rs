@@ -273,7 +273,8 @@ impl Reader<'_> {
     /// Reads the statements of another file.
     fn include(&mut self, name: &ast::Expr<'_>, may_lack: bool) -> Result<Vec<Line>, CompileError> {
         let name = if let ast::Expr::Const(name) = name { name.value.as_str() } else { None };
-        let name = name.ok_or("the path must be a text in quotes; choose among files with `if`")?;
+        let name =
+            name.ok_or("the path must be a string in quotes; choose among files with `if`")?;
         let Some((texts, includes)) = &mut self.site else { return Err(NO_STATEMENT.into()) };
         let home = match includes.role() {
             "" => String::new(),

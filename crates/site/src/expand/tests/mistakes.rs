@@ -78,7 +78,7 @@ fn field_that_the_exports_lack_is_found_without_a_host() {
 fn text_is_no_condition() {
     expect(&[(
         "vars: {tls: 'false'}\nresources: {noop: [{name: a, if: vars.tls}]}",
-        "site.yaml:4:34: `if` gives a text, not true or false; compare it, or convert it with `| \
+        "site.yaml:4:34: `if` gives a string, not true or false; compare it, or convert it with `| \
          bool`",
     )]);
 }

@@ -59,7 +59,7 @@ fn older_dialects_keep_their_released_results() {
     }
 }
 
-const SWITCH: &str = "a text such as \"false\", \"no\" or \"0\" counts as true; add `| bool`";
+const SWITCH: &str = "a string such as \"false\", \"no\" or \"0\" counts as true; add `| bool`";
 
 #[test]
 fn false_text_as_switch_gets_one_warning_without_a_host() {

@@ -58,7 +58,7 @@ fn text_that_json_would_get_as_a_number_has_a_warning() {
     ] {
         let setting = format!("{{name: a, file: /f.{file}, value: {value}}}");
         let found = findings(&format!("language: 3\nresources: {{setting: [{setting}]}}"));
-        assert_eq!(found.contains("`value` is a text"), warns, "{value}: {found}");
+        assert_eq!(found.contains("`value` is a string"), warns, "{value}: {found}");
     }
 }
 

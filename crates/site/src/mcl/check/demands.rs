@@ -46,7 +46,7 @@ impl Demand<'_> {
             Demand::Number(who) => {
                 return (
                     format!("`{who}` takes `int` or `float`"),
-                    "use `convert.str_to_int` for a text",
+                    "use `convert.str_to_int` for a string",
                 );
             }
             Demand::Data(who) => {
@@ -56,13 +56,15 @@ impl Demand<'_> {
             Demand::Sized => ("`len` takes a `str`, a list or a map", "pass one of these"),
             Demand::Panic => ("`panic` takes `bool` or `str`", "compare the value"),
             Demand::Scalar => {
-                ("`any` takes a scalar", "make a text of it with `fmt.printf(\"%v\", …)`")
+                ("`any` takes a scalar", "convert it to a string with `fmt.printf(\"%v\", …)`")
             }
-            Demand::Key => ("a key must be a scalar, or a struct of keys", "make a text of it"),
+            Demand::Key => {
+                ("a key must be a scalar, or a struct of keys", "convert it to a string")
+            }
             Demand::Index { .. } => ("`[ ]` takes a list or a map", "write `->NAME` for a struct"),
             Demand::Field { .. } => ("`->` takes a struct", "write `[KEY]` for a map"),
             Demand::Names { .. } | Demand::Export => {
-                ("a name must be `str` or `[]str`", "make a text of it")
+                ("a name must be `str` or `[]str`", "convert it to a string")
             }
             Demand::Metas { .. } => ("`Meta` takes a struct", "write `Meta:KEY => VALUE`"),
         };

@@ -148,7 +148,7 @@ impl<'a> Checker<'a> {
                     (STR, INT) => "remove the quotes, or use `convert.str_to_int`",
                     (INT, FLOAT) => "write a literal like 2.0, or use `convert.to_float`",
                     (FLOAT, INT) => "use `convert.to_int`; `/` always gives a float",
-                    (_, STR) => "make a text of it with `fmt.printf(\"%v\", …)`",
+                    (_, STR) => "convert it to a string with `fmt.printf(\"%v\", …)`",
                     _ => "give both the same type; nothing converts by itself",
                 };
                 let [found, wanted] = [found, wanted].map(|ty| self.types.shown(ty));

@@ -127,7 +127,7 @@ impl Parser<'_> {
     fn call(&mut self) -> Parsed<Node> {
         let (path, span) = self.joined(".")?;
         if !self.is_at("(") {
-            let help = "a variable starts with `$`, a text has quotes, and a call has brackets";
+            let help = "a variable starts with `$`, a string has quotes, and a call has brackets";
             return mistake(span, "this word is not a value", help);
         }
         Ok(Node::Call(self.mention(Set::Function, (path, span)), self.arguments()?))
@@ -176,7 +176,7 @@ impl Parser<'_> {
         let are_digits =
             |text: &str| !text.is_empty() && text.bytes().all(|it| it.is_ascii_digit());
         if !digits.splitn(2, '.').all(are_digits) {
-            let help = "write it like 80 or 0.5, or put a text in quotes";
+            let help = "write it like 80 or 0.5, or put a string in quotes";
             return mistake(self.since(start), "this is not a valid number", help);
         }
         let text = format!("{sign}{digits}");
@@ -187,9 +187,11 @@ impl Parser<'_> {
         };
         match value {
             Some(value) => Ok(Node::Literal(value)),
-            None => {
-                mistake(self.since(start), "this number does not fit 64 bits", "write it as a text")
-            }
+            None => mistake(
+                self.since(start),
+                "this number does not fit 64 bits",
+                "write it as a string",
+            ),
         }
     }
 

@@ -126,7 +126,7 @@ pub(crate) fn bad_channel(text: &str) -> Option<String> {
 }
 
 fn labels(value: &Node, terms: &mut Terms, sink: &mut Findings) {
-    let entries = expect::map(value, "`labels`", "of texts", sink).unwrap_or_default();
+    let entries = expect::map(value, "`labels`", "of strings", sink).unwrap_or_default();
     if entries.len() > LABELS_MAX {
         let message = format!("XE01: an export can have at most {LABELS_MAX} labels");
         sink.add(Diagnostic::error(value.span, message));

@@ -142,8 +142,8 @@ fn warn_about_lost_quotes(entries: &[Entry], sink: &mut Findings) {
         return;
     };
     if matches!(&value.data, Data::Scalar { text, plain: false } if is_number_or_boolean(text)) {
-        let message = "`value` is a text, but a new key gets it as a number or a boolean";
-        let help = "for a text, include the quotes, as in '\"3\"', or add `| to_json`; \
+        let message = "`value` is a string, but a new key gets it as a number or a boolean";
+        let help = "for a string, include the quotes, as in '\"3\"', or add `| to_json`; \
                     otherwise remove the quotes, or add `| int` or `| bool`";
         sink.add(Diagnostic::warning(value.span, message).with_help(help));
     }
@@ -330,7 +330,7 @@ fn unknown_key(kind: &Kind, key: &Key, value: &Node, sink: &mut Findings) -> boo
             "begin each resource with `- name: NAME`, and put its fields below `name`".to_owned()
         }
         _ if value.text() == Some("") => {
-            "write `KEY: VALUE`; inside `{…}`, put a text with a comma in quotes".to_owned()
+            "write `KEY: VALUE`; inside `{…}`, put a string with a comma in quotes".to_owned()
         }
         _ => format!(
             "remove it, or use a field of `{kind_name}`: `{}`",

@@ -97,11 +97,11 @@ fn usual_remedy(info: &str) -> Option<&'static str> {
         ),
         (
             "simple key",
-            "write `KEY: VALUE`; if the line continues a text, indent it further than its key",
+            "write `KEY: VALUE`; if the line continues a string, indent it further than its key",
         ),
         (
             "did not find expected key",
-            "check the indentation; if a text starts with `[` or `{`, put it in quotes",
+            "check the indentation; if a string starts with `[` or `{`, put it in quotes",
         ),
     ];
     REMEDIES.iter().find(|(error, _)| info.contains(error)).map(|(_, remedy)| *remedy)
@@ -370,7 +370,7 @@ mod tests {
         for (line, wanted) in [
             ("content: \"x", "close the quote, or indent the lines that continue it"),
             ("content: 'it's'", "put the whole value in the other kind of quotes"),
-            ("content: [ -f /x ] && true", "if a text starts with `[` or `{`, put it in quotes"),
+            ("content: [ -f /x ] && true", "if a string starts with `[` or `{`, put it in quotes"),
             ("content: [exec[reload]]", "put an item such as \"exec[reload]\" in quotes"),
             ("content: |\n    one\n    two", "indent it further than its key"),
             ("owner: a\n   content: x", "check the indentation;"),

@@ -88,8 +88,9 @@ impl Shared {
         })?;
 
         if let Some(setup) = keys.remove("setup") {
-            let script =
-                setup.as_str().ok_or_else(|| problem::single(&at(0), "`setup` must be a text"))?;
+            let script = setup
+                .as_str()
+                .ok_or_else(|| problem::single(&at(0), "`setup` must be a string"))?;
             let start = script.lines().next().and_then(|line| text.find(line));
             self.setup = Some((script.to_owned(), at(start.unwrap_or(0))));
         }
