@@ -109,12 +109,7 @@ async fn until_paused(engine: &Engine, id: &str) {
 
 /// Asks a node for the `state` of each host in `quorate deploy status`. Empty without an answer.
 pub(crate) async fn host_states(engine: &Engine, id: &str) -> BTreeMap<String, String> {
-    let words = ["quorate", "deploy", "status", "--json"].map(str::to_owned);
-    let Ok(output) = command::program_in_open_shell(engine, id, &words, engine.step_limit()).await
-    else {
-        return BTreeMap::new();
-    };
-    let status: Value = serde_json::from_str(&output.lines.join("\n")).unwrap_or_default();
+    let status = json_of(engine, id, ["deploy", "status"]).await;
 
     let mut states = BTreeMap::new();
     for host in status["hosts"].as_array().into_iter().flatten() {
@@ -123,4 +118,19 @@ pub(crate) async fn host_states(engine: &Engine, id: &str) -> BTreeMap<String, S
         }
     }
     states
+}
+
+/// Asks one agent which hosts have not stored their facts yet. `None` if all have.
+pub(crate) async fn missing_facts(engine: &Engine, view: &View) -> Option<String> {
+    let asked = view.asked().filter(|node| node.managed)?;
+    view.lacks_facts(&json_of(engine, &asked.id, ["host", "list"]).await)
+}
+
+/// Runs a command of quorate with `--json` in a node. Null without an answer.
+async fn json_of(engine: &Engine, id: &str, [noun, verb]: [&str; 2]) -> Value {
+    let words = ["quorate", noun, verb, "--json"].map(str::to_owned);
+    match command::program_in_open_shell(engine, id, &words, engine.step_limit()).await {
+        Ok(output) => serde_json::from_str(&output.lines.join("\n")).unwrap_or_default(),
+        Err(_) => Value::Null,
+    }
 }

@@ -42,7 +42,7 @@ pub struct Node {
 /// The state that a command waits for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Goal {
-    /// Every node is healthy.
+    /// Every node is healthy, and the store has its facts.
     All,
     /// These nodes are healthy.
     There(Vec<String>),
@@ -279,6 +279,21 @@ impl View {
         }
     }
 
+    /// Names the agents whose facts are missing in `list`, the output of `quorate host list --json`.
+    /// A deploy cannot be checked for them yet.
+    pub(crate) fn lacks_facts(&self, list: &Value) -> Option<String> {
+        let rows = list["hosts"].as_array()?;
+        let mut hosts = Vec::new();
+        for node in self.nodes.iter().filter(|node| node.managed) {
+            let row = rows.iter().find(|row| row["host"] == node.agent["host"]);
+            // A removed host reports no facts.
+            if !row.is_some_and(|row| row["facts"].is_object() || row["decommissioned"] == true) {
+                hosts.push(node.node.as_str());
+            }
+        }
+        (!hosts.is_empty()).then(|| format!("no facts of {} yet", hosts.join(", ")))
+    }
+
     /// Whether the agents have a quorum, or there are none that need one.
     pub(crate) fn has_quorum(&self) -> bool {
         self.nodes.iter().any(Node::quorum) || !self.nodes.iter().any(|node| node.managed)
@@ -495,6 +510,17 @@ mod tests {
         let schema = super::super::schema::of("status").unwrap();
         let status = view.json();
         assert_eq!(super::super::schema::differs(&schema, &status, "status"), None, "{status:#}");
+    }
+
+    #[test]
+    fn hosts_lack_facts_until_the_store_lists_them() {
+        let view = view((1..=4).map(|number| running(number, "voter", Some("h1"), 3)).collect(), 3);
+        let list = json!({"hosts": [
+            {"host": "h1", "facts": {"cpus": 2}},
+            {"host": "h2"},
+            {"host": "h4", "decommissioned": true},
+        ]});
+        assert_eq!(view.lacks_facts(&list).as_deref(), Some("no facts of h2, h3 yet"));
     }
 
     #[test]

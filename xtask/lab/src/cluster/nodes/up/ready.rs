@@ -67,7 +67,12 @@ impl<'a> Readiness<'a> {
 
             let round_start = Instant::now();
             let view = self.stop.race(self.query_all_nodes(ignored)).await?;
-            let Some(missing) = view.lacks(goal) else {
+            let mut missing = view.lacks(goal);
+            if missing.is_none() && *goal == Goal::All {
+                let facts = look::missing_facts(self.engine, &view);
+                missing = self.stop.race(facts.map(anyhow::Ok)).await?;
+            }
+            let Some(missing) = missing else {
                 drop(spinner);
                 if let Some(leader) = view.leader() {
                     let seconds = start.elapsed().as_secs_f64();
