@@ -177,7 +177,7 @@ mod tests {
             "2 7"
         );
         assert_eq!(filled("{{ 'on' if me.labels.tls | bool else 'off' }}").unwrap(), "off");
-        assert!(filled("{{ me.labels.word | int }}").unwrap_err().contains("no number"));
+        assert!(filled("{{ me.labels.word | int }}").unwrap_err().contains("not a number"));
         assert!(filled("{{ me.labels.word | bool }}").unwrap_err().contains("accepts only"));
     }
 
