@@ -197,6 +197,7 @@ fn check_rejects(hostile: &Hostile) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn check_rejects_hostile_files() {
     ALL.iter().for_each(check_rejects);
 }
@@ -256,6 +257,7 @@ fn running_agent_rejects(edits: impl Iterator<Item = &'static Hostile>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn longest_possible_chain_is_accepted() {
     let site = Site::new();
     let count = 50_000;

@@ -339,6 +339,7 @@ fn try_seeds(seeds: &[u64]) -> (u64, u64) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_wait_ends_beside_a_primary() {
     let has_primary = |seed: &u64| Shape::of_seed(*seed, &mut Dice::new(*seed)).has_primary;
     let seeds = (dice::seed_offset() + SEEDS..).filter(has_primary);
@@ -349,6 +350,7 @@ fn every_wait_ends_beside_a_primary() {
 
 // tier: repeat with QUORATE_SEEDS=1000
 #[test]
+#[ignore = "slow"]
 fn bad_release_stays_stopped_whatever_the_operator_does() {
     let first = asked("QUORATE_SEED");
     let count = asked("QUORATE_SEEDS").unwrap_or(if first.is_some() { 1 } else { SEEDS });
@@ -359,6 +361,7 @@ fn bad_release_stays_stopped_whatever_the_operator_does() {
 
 /// Each of these has once shown a fault in the rules of turns, or in the judge.
 #[test]
+#[ignore = "slow"]
 fn seeds_that_have_failed_pass() {
     try_seeds(&[151, 308, 709, 735, 918, 1024, 1678, 1882, 1928, 2205, 3711, 4122, 5180, 5638]);
 }

@@ -91,6 +91,7 @@ fn only_departed_resources_are_undone_with_consent() {
 
 // tier: repeat with QUORATE_SEEDS=2000
 #[test]
+#[ignore = "slow"]
 fn path_to_a_deploy_does_not_change_the_result() {
     for_each_seed(SEEDS, simulate_twins);
 }

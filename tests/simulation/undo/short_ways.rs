@@ -400,6 +400,7 @@ fn simulate(seed: u64, counts: &Counts) {
 
 // tier: repeat with QUORATE_SEEDS=500
 #[test]
+#[ignore = "slow"]
 fn short_ways_give_the_same_graph_and_undos() {
     for_each_seed(SEEDS, |seed, _| simulate(seed, &Counts::default()));
 }

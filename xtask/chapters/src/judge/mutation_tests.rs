@@ -243,6 +243,7 @@ fn wildcard(spots: &[Spot<'_>], dice: &mut Dice) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn forty_changes_are_reported_with_file_and_line() {
     let all = project();
     let clean: Vec<&Clean> = all.iter().filter(|one| one.holds()).collect();

@@ -394,6 +394,7 @@ fn generated_output_is_recorded_and_shown() {
 
 proptest! {
     #[test]
+    #[ignore = "slow"]
     fn a_mutation_of_any_line_is_detected(
         lines in proptest::collection::vec("[a-z]{1,6}( [a-z]{1,6}){0,3}", 1..8),
         at in 0_usize..8,

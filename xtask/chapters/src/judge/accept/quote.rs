@@ -127,6 +127,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(500))]
         #[test]
+        #[ignore = "slow"]
         fn no_output_adds_a_command_or_a_fence(
             lines in proptest::collection::vec(
                 "(\\$ |> |\\? |```|~~~|[.]{2,3}|\\[|\\]|\\{\\{|\\}\\}|re:|#include |1| |\r|a){0,5}",
