@@ -279,7 +279,7 @@ impl View {
         }
     }
 
-    /// Names the agents whose facts are missing in `list`, the output of `quorate host list --json`.
+    /// Names the agents whose facts are missing in `list`, the JSON of `quorate host list`.
     /// A deploy cannot be checked for them yet.
     pub(crate) fn lacks_facts(&self, list: &Value) -> Option<String> {
         let rows = list["hosts"].as_array()?;
