@@ -244,6 +244,17 @@ fn cluster_is_not_at_rest_before_a_host_is_back() {
 }
 
 #[test]
+fn status_alone_shows_that_a_voter_has_no_quorum() {
+    let (story, _) = tell([
+        seen(100, "h1", "power", json!("killed")),
+        seen(100, "h2", "power", json!("killed")),
+        seen(5_000, "h3", "status", json!({"role": "waiting"})),
+    ]);
+    let outcome = story.outcome();
+    assert!(outcome.iter().any(|line| line.starts_with("h3: no quorum")), "{outcome:?}");
+}
+
+#[test]
 fn retries_of_a_failure_are_told_once() {
     let runs = ["failed", "failed", "failed", "recovered"].into_iter().zip(1..);
     let said = sentences(

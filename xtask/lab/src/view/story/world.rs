@@ -78,7 +78,7 @@ pub(super) struct Host {
     pub(super) status: Status,
     pub(super) exporter: Exporter,
     pub(super) collected: Collected,
-    /// Whether the story has said that the host has no quorum.
+    /// Whether the dashboard shows that the host has no quorum.
     pub(super) lacks_quorum: bool,
     /// Whether its agent has ever sent a status.
     has_answered: bool,
@@ -384,12 +384,14 @@ impl World {
         if let Some(id) = new.deploy.filter(|id| self.deploys.keys().all(|known| known < id)) {
             self.deploy_entry(id);
         }
+        let has_majority = self.has_majority(name);
         let host = self.host(name);
         let old = std::mem::replace(&mut host.status, Status { leads, ..new.clone() });
         if matches!(new.role, Role::NoAgent | Role::Starting) {
             host.status.keep_place(&old);
         }
-        host.lacks_quorum &= new.role == Role::Waiting;
+        // The status can arrive long before the event that tells of the lost quorum.
+        host.lacks_quorum = new.role == Role::Waiting && (host.lacks_quorum || !has_majority);
         if is_outdated {
             (host.status.deploy, host.status.resources) = (old.deploy, old.resources);
         } else {
