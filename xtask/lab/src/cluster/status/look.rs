@@ -120,7 +120,8 @@ pub(crate) async fn host_states(engine: &Engine, id: &str) -> BTreeMap<String, S
     states
 }
 
-/// Asks one agent which hosts have not stored their facts yet. `None` if all have.
+/// Asks one agent which hosts have not stored their facts yet. `None` if all have, or if the agent
+/// does not answer.
 pub(crate) async fn missing_facts(engine: &Engine, view: &View) -> Option<String> {
     let asked = view.asked().filter(|node| node.managed)?;
     view.lacks_facts(&json_of(engine, &asked.id, ["host", "list"]).await)
