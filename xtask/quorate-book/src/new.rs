@@ -58,7 +58,7 @@ pub(crate) fn run(directory: &Path) -> anyhow::Result<ExitCode> {
         ui.line("", &format!("{why}; in {WORKFLOW}, {next}"));
     }
 
-    let options = Options { jobs: Some(1), ..Options::default() };
+    let options = Options { jobs: 1, ..Options::default() };
     let recorded = accept::run(
         &Project::at(directory)?,
         &options,

@@ -20,6 +20,11 @@ use lab::image::RELEASE_VARIABLE;
 use lab::interrupt::Stop;
 use lab::paths;
 
+/// The budget of clusters for each processor. A cluster spends most of its time waiting for timers,
+/// but needs the processor in time for its heartbeats.
+const CLUSTERS_PER_PROCESSOR: usize = 2;
+/// The largest budget. Beyond it, the disk and the container engine are the bottleneck.
+const CLUSTERS_MAX: usize = 8;
 /// A test counts as hung after this time. The slowest test takes about two minutes on a busy
 /// machine.
 const TEST_LIMIT: Duration = Duration::from_mins(8);
@@ -70,7 +75,7 @@ pub(super) async fn run(
     stop: &Stop,
 ) -> anyhow::Result<Vec<Outcome>> {
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
-    let clusters = lab::cluster_budget(processors);
+    let clusters = (processors * CLUSTERS_PER_PROCESSOR).min(CLUSTERS_MAX);
     // Some light jobs wait, so one job more than processors keeps the machine busy.
     let mut outcomes = within_budget(jobs, processors + 1, clusters, |job| async move {
         if stop.requested() {

@@ -72,11 +72,10 @@ pub fn run(project: &Project, options: &Options, manner: Manner) -> anyhow::Resu
     }
     // Without `--yes`, the command asks the author to confirm each chapter's changes. In that case,
     // run one chapter at a time.
-    let options =
-        &Options { jobs: if manner.yes { options.jobs } else { Some(1) }, ..options.clone() };
+    let options = &Options { jobs: if manner.yes { options.jobs } else { 1 }, ..options.clone() };
     let writing = Mutex::new(());
     let one = |page: &Page| accept_page(project, page, options, manner, &writing);
-    let good = parallel::each_page(&pages, options.jobs, &one)?.into_iter().all(|good| good);
+    let good = parallel::each(&pages, options.jobs, &one)?.into_iter().all(|good| good);
     Ok(if good { ExitCode::SUCCESS } else { ExitCode::from(Exit::FAILED) })
 }
 

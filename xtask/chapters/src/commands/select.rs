@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::report;
+use super::{parallel, report};
 use crate::document::{Problem, problem};
 use crate::project::{Page, Project, documents, examples, page_files, records};
 use lab::paths::Exit;
@@ -42,10 +42,10 @@ pub struct Options {
     /// that the first run installed
     #[arg(long)]
     pub update: bool,
-    /// How many chapters or examples to run at the same time [default: two for each idle
-    /// processor, from 2 to 8]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=8))]
-    pub jobs: Option<u8>,
+    /// How many chapters or examples to run at the same time
+    #[arg(long, value_name = "N", default_value_t = parallel::JOBS,
+        value_parser = clap::value_parser!(u8).range(1..=8))]
+    pub jobs: u8,
     /// Write the results as JUnit XML
     #[arg(long, value_name = "FILE")]
     pub junit: Option<PathBuf>,
@@ -55,13 +55,6 @@ pub struct Options {
     /// Whether to show the text, the files, the commands and their output while a page runs.
     #[arg(skip)]
     pub narrates: bool,
-}
-
-impl Options {
-    /// Whether several chapters may run at the same time.
-    pub(super) fn runs_several(&self) -> bool {
-        self.jobs != Some(1)
-    }
 }
 
 /// The arguments of `check` and `accept`.

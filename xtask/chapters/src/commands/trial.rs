@@ -77,7 +77,7 @@ pub(super) fn run(
     }
 
     // If several chapters run at once, each line starts with the chapter's name.
-    let whose = if options.runs_several() { format!("{}: ", chapter.name) } else { String::new() };
+    let whose = if options.jobs > 1 { format!("{}: ", chapter.name) } else { String::new() };
     let progress = |block: &Block| match &narrator {
         Some(narrator) => narrator.announce(block),
         None => {

@@ -55,17 +55,6 @@ use crate::paths::Exit;
 use crate::surroundings::Hint;
 use crate::ui::Ui;
 
-/// The budget of clusters for each processor. A cluster spends most of its time waiting for timers,
-/// but needs the processor in time for its heartbeats.
-pub const CLUSTERS_PER_PROCESSOR: usize = 2;
-/// The largest budget. Beyond it, the disk and the container engine are the bottleneck.
-const CLUSTERS_MAX: usize = 8;
-
-/// How many clusters can run at the same time on this many processors.
-pub fn cluster_budget(processors: usize) -> usize {
-    (processors * CLUSTERS_PER_PROCESSOR).min(CLUSTERS_MAX)
-}
-
 /// The settings for the cluster of a [`Lab`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LabSpec {

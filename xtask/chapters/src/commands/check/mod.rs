@@ -157,11 +157,7 @@ impl<'a> Check<'a> {
         let chapter = &page.chapter;
         let image = match chapter.header.making {
             Making::Nothing => String::new(),
-            _ => requirements::image(
-                project,
-                chapter,
-                Ui::new(options.json, options.runs_several()),
-            )?,
+            _ => requirements::image(project, chapter, Ui::new(options.json, options.jobs > 1))?,
         };
 
         let cache_key = self.cache_key(chapter, &image);

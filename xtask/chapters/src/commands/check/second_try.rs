@@ -45,7 +45,7 @@ pub(super) fn run_rounds(
     };
     let (mut all, mut second) = (Vec::new(), Vec::new());
     for _round in 0..options.repeat {
-        let mut round = parallel::each_page(pages, options.jobs, one)?;
+        let mut round = parallel::each(pages, options.jobs, one)?;
         if options.again {
             second.extend(once_more(&mut round, &alone)?);
         }
