@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::Deselections;
 use quorate_base::ident::ResourceId;
 use quorate_kinds::ledger::history::History;
-use quorate_kinds::ledger::{Basis, Fate, Hold, Reason};
+use quorate_kinds::ledger::{Basis, Entry, Fate, Hold};
 
 /// How far a host can trust that a part without a claim is no longer wanted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -21,11 +21,11 @@ pub enum Certainty {
 }
 
 impl Certainty {
-    /// Whether an entry with this fate has a step in the graph.
-    pub fn admits(self, fate: Fate) -> bool {
-        match fate {
+    /// Whether this entry has a step in the graph.
+    pub fn admits(self, entry: &Entry) -> bool {
+        match entry.fate {
             Fate::Done { .. } => true,
-            Fate::Due(Reason::Rollback) => self >= Certainty::Rollback,
+            Fate::Due(_) if entry.is_rollback() => self >= Certainty::Rollback,
             Fate::Due(_) => self == Certainty::Full,
             Fate::Managed | Fate::Left | Fate::Held(_) => false,
         }

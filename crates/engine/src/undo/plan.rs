@@ -347,9 +347,10 @@ impl<'a, 'g> Planner<'a, 'g> {
     /// whether its undo has to wait.
     fn plan_unclaimed_entry(&mut self, entry: &Entry) -> Option<Entry> {
         let fate = unclaimed::decide_fate(entry, self.situation)?;
+        let next = unclaimed::apply_fate(entry, fate, self.situation);
 
         let lacks_certainty =
-            matches!(fate, Fate::Managed | Fate::Due(_)) && !self.situation.certainty.admits(fate);
+            matches!(fate, Fate::Managed | Fate::Due(_)) && !self.situation.certainty.admits(&next);
         self.plan.is_undecided |= lacks_certainty;
         let wants_undo_on_removal = entry.owner.gone;
         let delays_undo = lacks_certainty && wants_undo_on_removal;
@@ -357,7 +358,7 @@ impl<'a, 'g> Planner<'a, 'g> {
             self.plan.held.push(entry.n);
         }
 
-        Some(unclaimed::apply_fate(entry, fate, self.situation))
+        Some(next)
     }
 
     /// Adds the next version of an entry to the revision, if it differs.

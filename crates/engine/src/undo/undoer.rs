@@ -347,7 +347,7 @@ impl Undoer {
         let certainty =
             if self.save_error.is_some() { Certainty::None } else { conditions.certainty() };
         let entries = ledger.entries;
-        let due = Vec::from_iter(entries.values().filter(|entry| certainty.admits(entry.fate)));
+        let due = Vec::from_iter(entries.values().filter(|entry| certainty.admits(entry)));
         let held = plan.held.iter().filter_map(|n| entries.get(n));
         let held = Vec::from_iter(held.filter(|entry| entry.is_link()));
         if due.is_empty() && held.is_empty() {

@@ -377,11 +377,17 @@ fn certainty_decides_which_undos_run() {
         (|it| it.conditions.lacks_declarations = true, Certainty::None),
         (|it| it.conditions.is_paused = true, Certainty::None),
     ];
-    let undos: [(Change, Certainty); 4] = [
+    let confirm_rollback: Change = |it| {
+        it.roll_back();
+        it.entry().fate = Fate::Due(Reason::Confirmed);
+        it.entry().in_rollback = true;
+    };
+    let undos: [(Change, Certainty); 5] = [
         (|_| (), Certainty::Full),
         (|it| it.entry().fate = GONE, Certainty::Full),
         (|it| it.entry().fate = Fate::Due(Reason::Confirmed), Certainty::Full),
         (Host::roll_back, Certainty::Rollback),
+        (confirm_rollback, Certainty::Rollback),
     ];
     for (condition, certainty) in rows {
         for (undo, needed) in undos {
