@@ -336,6 +336,27 @@ fn copy_goes_only_if_its_source_belongs_to_the_site() {
 }
 
 #[test]
+fn copy_goes_even_if_its_source_changed_during_the_run() {
+    let site = with(&[]);
+    for number in 0..300 {
+        put(&site, &format!("source/first/{number}"), "text");
+    }
+    put(&site, "source/last", "old");
+    std::thread::scope(|scope| {
+        let resources = "file: [{name: DIR/o/copy/, source: DIR/source/, recurse: true}]";
+        let run = scope.spawn(|| apply(&site, resources));
+        // The first change follows the entries of the ledger.
+        while !site.path("o/copy/first").exists() && !run.is_finished() {
+            std::thread::yield_now();
+        }
+        put(&site, "source/last", "newer");
+    });
+
+    apply(&site, "");
+    assert_eq!(names(&site), [""; 0]);
+}
+
+#[test]
 fn file_that_has_stayed_private_is_repaired_as_such() {
     let site = with(&[]);
     apply(&site, "file: [{name: DIR/o/f, content: password, mode: '0600'}]");

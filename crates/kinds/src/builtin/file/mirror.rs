@@ -4,7 +4,7 @@
 //! nothing if `purge` is set and the source is empty, because the purge would remove everything.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
+use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -36,6 +36,8 @@ pub(super) struct Source {
     path: PathBuf,
     root: Root,
     wants: BTreeMap<PathBuf, Want>,
+    /// The metadata that each file had when its digest was taken for the ledger.
+    digested: BTreeMap<PathBuf, EntryInfo>,
     /// The permissions of the directory itself.
     pub(super) mode: u32,
 }
@@ -57,7 +59,29 @@ impl Source {
         let mut root = Root::source(path).map_err(cannot)?;
         let mode = fs::metadata(path).map_err(cannot)?.mode();
         let wants = list_source(path, &mut root, job)?;
-        Ok(Source { path: path.to_path_buf(), root, wants, mode })
+        Ok(Source { path: path.to_path_buf(), root, wants, digested: BTreeMap::new(), mode })
+    }
+
+    fn digest(&mut self, path: &Path) -> io::Result<String> {
+        let file = self.root.at(path)?.open()?;
+        self.digested.insert(path.to_owned(), EntryInfo::of_file(&file)?);
+        digest_of(file)
+    }
+
+    fn has_changed_since_digest(&mut self, path: &Path) -> bool {
+        let Some(before) = self.digested.get(path) else { return false };
+        let Ok(Some(now)) = self.root.at(path).and_then(|place| place.look()) else { return false };
+        (now.identity, now.bytes, now.changed) != (before.identity, before.bytes, before.changed)
+    }
+
+    /// Opens a file to copy it, and returns the size that the copy must have.
+    fn open_file(&mut self, path: &Path) -> io::Result<(File, u64)> {
+        let file = self.root.at(path)?.open()?;
+        let bytes = match self.digested.get(path) {
+            Some(digested) => digested.bytes,
+            None => file.metadata()?.len(),
+        };
+        Ok((file, bytes))
     }
 }
 
@@ -135,6 +159,13 @@ impl Mirror<'_> {
                 || (!is_write && batch.iter().any(is_above))
             {
                 put_batch(self.path, std::mem::take(&mut batch), job)?;
+            }
+            // An undo would take a content that the ledger does not know for the work of others.
+            if let (true, Some(root), Some(source)) = (is_write, &mut root, &mut self.source)
+                && source.has_changed_since_digest(step.path())
+            {
+                record_path(self.path, root, source, (step.path(), Some(step)), &terms, job)?;
+                await_records().map_err(Trouble::Failed)?;
             }
             if let (true, Some(root), Some(source)) = (job.apply, &mut root, &mut self.source)
                 && let Some(staged) = stage(root, source, (step, &whole), job)
@@ -402,35 +433,51 @@ fn record(
     (steps, terms): (&[Step], &Terms),
     job: &FileJob<'_>,
 ) -> Result<(), Trouble> {
-    let Some(recorder) = job.recorder else { return Ok(()) };
+    if job.recorder.is_none() {
+        return Ok(());
+    }
     let steps: BTreeMap<&Path, &Step> = steps.iter().map(|step| (step.path(), step)).collect();
-    for (path, want) in source.wants.iter().filter(|(path, _)| !terms.others.contains(*path)) {
+    let own_paths = source.wants.keys().filter(|path| !terms.others.contains(*path));
+    for path in Vec::from_iter(own_paths.cloned()) {
         job.go_on()?;
-        let whole = &base.join(path);
-        let new = match steps.get(&**path) {
-            Some(Step::MakeDirectory(..)) => Some(DIRECTORY.to_owned()),
-            Some(Step::Link { target, .. }) => Some(link_token(target.as_os_str())),
-            Some(Step::Write { .. }) => {
-                let digest = source.root.at(path).and_then(|it| it.open()).and_then(digest_of);
-                Some(digest.map_err(|error| failed(&source.path.join(path), "read", &error))?)
-            }
-            _ => None,
-        };
-        let place = match root.at(path) {
-            Err(error) if missing(&error) => None,
-            place => Some(place.map_err(|error| failed(whole, "read", &error))?),
-        };
-        let now =
-            place.as_ref().and_then(|place| place.look().ok()?).map(|seen| seen.attributes.mode);
-        let mode =
-            now.map_or(want.mode & tree::COPIED_BITS, |now| terms.copied_mode(path, want, now));
-        let mode = (!matches!(want.form, Form::Link(_))).then_some(mode);
-        let rights = WantedPermissions { ids: terms.ids, mode };
-        let intent =
-            Intent { path: whole, place, rights, has_content: want.form != Form::Directory, new };
-        intent.record(recorder, job.state_dir).map_err(Trouble::Failed)?;
+        record_path(base, root, source, (&path, steps.get(&*path).copied()), terms, job)?;
     }
     Ok(())
+}
+
+/// Writes the entries for one path of the source, with the step that changes it.
+fn record_path(
+    base: &Path,
+    root: &mut Root,
+    source: &mut Source,
+    (path, step): (&Path, Option<&Step>),
+    terms: &Terms,
+    job: &FileJob<'_>,
+) -> Result<(), Trouble> {
+    let Some(recorder) = job.recorder else { return Ok(()) };
+    let whole = &base.join(path);
+    let new = match step {
+        Some(Step::MakeDirectory(..)) => Some(DIRECTORY.to_owned()),
+        Some(Step::Link { target, .. }) => Some(link_token(target.as_os_str())),
+        Some(Step::Write { .. }) => {
+            let digest = source.digest(path);
+            Some(digest.map_err(|error| failed(&source.path.join(path), "read", &error))?)
+        }
+        _ => None,
+    };
+    let place = match root.at(path) {
+        Err(error) if missing(&error) => None,
+        place => Some(place.map_err(|error| failed(whole, "read", &error))?),
+    };
+
+    let want = &source.wants[path];
+    let now = place.as_ref().and_then(|place| place.look().ok()?).map(|seen| seen.attributes.mode);
+    let mode = now.map_or(want.mode & tree::COPIED_BITS, |now| terms.copied_mode(path, want, now));
+    let mode = (!matches!(want.form, Form::Link(_))).then_some(mode);
+    let rights = WantedPermissions { ids: terms.ids, mode };
+    let intent =
+        Intent { path: whole, place, rights, has_content: want.form != Form::Directory, new };
+    intent.record(recorder, job.state_dir).map_err(Trouble::Failed)
 }
 
 /// The content that a step would leave in the file at `whole`.
@@ -471,8 +518,7 @@ fn stage(
     if (*new && job.recorder.is_none()) || !staged::fits(&place, whole) {
         return Ok(None);
     }
-    let mut original = source.root.at(path)?.open()?;
-    let bytes = original.metadata()?.len();
+    let (mut original, bytes) = source.open_file(path)?;
     let filling = Filling::File { file: &mut original, bytes, cancel: job.cancel };
     let at = ConfinedPath { path: whole, within: job.within };
     let sources = (!new).then(|| vec![source.path.join(path)]);
@@ -509,8 +555,7 @@ fn perform(
         Step::MakeDirectory(path, rights) => root.at(path)?.make_directory(rights.ids, rights.mode),
         Step::Write { path, rights, new } => {
             let source = source.ok_or_else(|| io::Error::from(ErrorKind::NotFound))?;
-            let mut original = source.root.at(path)?.open()?;
-            let bytes = original.metadata()?.len();
+            let (mut original, bytes) = source.open_file(path)?;
             let filling = Filling::File { file: &mut original, bytes, cancel: job.cancel };
             let new = (*new, Survives::Restart);
             root.at(path)?.replace(filling, *rights, new, |_| Ok(()), &MoveAnnouncer::default())
