@@ -389,8 +389,10 @@ impl<'a> Trial<'a> {
     fn decide(&mut self, flag: &str) -> String {
         let list = self.command("undo --on m1").exits(0).out;
         self.insist_on(&format!("undo --on m1 {flag}"));
+        // A change that the site declares cannot be forgotten.
+        let stays = flag == "--forget" && list.contains(": as declared (");
         wait_for("the list of held changes is another one", || {
-            (self.voter.quorate("undo --on m1").out != list).then_some(())
+            (stays || self.voter.quorate("undo --on m1").out != list).then_some(())
         });
         self.wait_for_agent(|_| true);
         list
