@@ -189,7 +189,7 @@ fn plan(arguments: &[OsString], built: &[&str], is_agent_given: bool) -> Plan {
     if prefetch.is_some() && toolkit != CLUSTER {
         programs.push(CLUSTER);
     }
-    let message = "First start: cargo compiles the toolkit and the agent. This takes 3 to 5 \
+    let message = "First start: cargo compiles the toolkit and the agent. This takes 2 to 8 \
         minutes on 2 processors. Later starts take a second.";
     Plan { programs, message: Some(message), prefetch }
 }
