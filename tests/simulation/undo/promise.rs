@@ -11,7 +11,7 @@
 use std::collections::BTreeSet;
 
 use quorate_engine::undo::{Effect, Plan, holds};
-use quorate_kinds::ledger::{Basis, Entries, Entry, Fate, Reason, Revision};
+use quorate_kinds::ledger::{Basis, Entries, Entry, Fate, Revision};
 
 use super::host::Host;
 use super::kinds::{ORIGINAL, State};
@@ -106,7 +106,7 @@ impl Host {
         let faults = self.faults;
         let is_uncertain = faults.is_paused
             || faults.undeclared.is_some()
-            || (faults.lacks_exports && entry.fate != Fate::Due(Reason::Rollback));
+            || (faults.lacks_exports && !entry.is_rollback());
         self.demand(!is_uncertain, object, "is undone although it may be claimed");
 
         let file = self.outdated_file.as_ref().unwrap_or(&self.ledger);
