@@ -342,12 +342,16 @@ fn engine_each_row_of_the_books_table_holds() {
     note("fix a release that has failed", farm.observe("release=6 status=200", ""), rolls_back);
 
     farm.nodes.sh("quorate pause 1h");
-    let seen = farm.observe("release=7", "--on h2,h3");
+    let before = farm.count_events();
+    let blocked = farm.deploy("release=7", "--wait 120 --on h2,h3");
+    assert!(blocked.status == 6 && blocked.output.contains("  blocked"), "{}", blocked.output);
+    let after = farm.count_events();
+    let seen = [after[0] > before[0], after[1] > before[1]];
     note("restart while the balancer is paused", seen, farm.rolls_back("release=8", "--on h2,h3"));
     farm.nodes.sh("quorate resume");
     farm.succeed("release=9", "--wait 120");
 
     let rolls_back = farm.rolls_back("web=h2 broken=true", "");
-    note("remove a service", farm.observe("web=", ""), rolls_back);
+    note("remove a service from all hosts", farm.observe("web=", ""), rolls_back);
     assert_eq!(found, table_of_the_book());
 }

@@ -197,7 +197,7 @@ drop_fields() {
 }
 
 drop_the_last_administrator() {
-    rm /home/*/.ssh/authorized_keys
+    rm .ssh/authorized_keys /home/*/.ssh/authorized_keys
     declare_as user-fay 'name: fay, shell: /bin/bash, groups: [adm, sudo, users]'
     deploy '' ''
     install -D -m 644 k.pub /home/fay/.ssh/authorized_keys
@@ -206,6 +206,6 @@ drop_the_last_administrator() {
     rm parts/user-fay
     write_site
     not quorate deploy --again --wait 2m site/ >log 2>&1
-    grep 'undos are held' log
+    grep 'would lock out root or the only administrator' log
     test "$(id fay)" = "$groups"
 }

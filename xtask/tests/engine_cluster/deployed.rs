@@ -54,7 +54,8 @@ fn engine_host_that_a_deploy_cuts_off_returns_by_itself() {
     let reload = "until test -e /tmp/reloaded; do sleep 1; done";
     let reload = format!("  exec:\n  - {{name: reload, shell: /bin/sh, cmd: '{reload}'}}\n");
     fs::write(home.path().join("site.yaml"), site.replace("open", "closed") + &reload).unwrap();
-    demo.expect(6, &["deploy", directory, "--on", "h1", "--return-after", "5", "--wait", "0"]);
+    // The cut must heal within this time after the revert, or the deploy gets a second trial.
+    demo.expect(6, &["deploy", directory, "--on", "h1", "--return-after", "30", "--wait", "0"]);
     shows("h1", "cat /tmp/firewall", "closed");
     demo.expect(0, &["isolate", "h1"]);
     demo.expect(0, &["exec", "h1", "--", "touch /tmp/reloaded"]);
