@@ -255,6 +255,19 @@ fn status_alone_shows_that_a_voter_has_no_quorum() {
 }
 
 #[test]
+fn host_that_froze_right_after_its_election_leads_when_it_thaws() {
+    let (story, _) = tell([
+        seen(100, "h1", "power", json!("killed")),
+        event(1_100, "h2", "election candidate 2"),
+        seen(1_110, "h2", "power", json!("paused")),
+        event(1_111, "h2", "election elected 2"),
+        seen(1_300, "h2", "power", json!("running")),
+        status(1_400, "h2", "h2", json!([])),
+    ]);
+    assert_eq!(story.outcome().last().unwrap(), "a leader");
+}
+
+#[test]
 fn retries_of_a_failure_are_told_once() {
     let runs = ["failed", "failed", "failed", "recovered"].into_iter().zip(1..);
     let said = sentences(

@@ -188,6 +188,10 @@ impl World {
         self.hosts.get(host).is_some_and(|it| it.power == Power::Running)
     }
 
+    fn is_paused(&self, host: &str) -> bool {
+        self.hosts.get(host).is_some_and(|it| it.power == Power::Paused)
+    }
+
     pub(super) fn is_cut(&self, one: &str, other: &str) -> bool {
         self.cuts.iter().any(|(a, b)| (a == one && b == other) || (a == other && b == one))
     }
@@ -487,6 +491,12 @@ impl World {
             Some(Action::Elected) if !is_leader && self.has_majority(&member) => {
                 self.end_claims(t);
                 return Vec::from_iter(self.crown(member, t));
+            }
+            // It leads once it thaws. A status so soon after an election would not count.
+            Some(Action::Elected) if self.is_paused(&member) => {
+                self.end_claims(t);
+                self.host(&member).status.leads = true;
+                None
             }
             Some(Action::LostLeader) if is_leader && member == name => {
                 self.end_claims(t);
