@@ -348,7 +348,7 @@ fn every_wait_ends_beside_a_primary() {
     assert!(restarts > count, "little happens");
 }
 
-// tier: repeat with QUORATE_SEEDS=1000
+// tier: long, repeat with QUORATE_SEEDS=1000
 #[test]
 #[ignore = "slow"]
 fn bad_release_stays_stopped_whatever_the_operator_does() {

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 /// The faults of the seed below. A stalled leader comes with the loss of all leases.
 const KINDS: [&str; 4] = ["stall-leader", "restart-in-outage", "fail-together", "lose-state"];
 
+// tier: long
 #[test]
 #[ignore = "needs etcd of bookworm"]
 fn collected_files_are_right_at_every_moment() {

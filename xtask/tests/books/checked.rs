@@ -128,6 +128,7 @@ fn engine_page_has_files_pictures_and_provenance() {
     assert_has(&book.run("check", 1), &["figures.md:5", "differs from line 2 of src/shop.conf"]);
 }
 
+// tier: long
 #[test]
 #[ignore = "needs a container engine"]
 fn engine_hidden_output_notices_a_silent_server() {

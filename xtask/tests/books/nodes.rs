@@ -185,6 +185,7 @@ fn engine_node_behaves_like_a_debian_server() {
     check_page(include_str!("pages/server.md"), "", "", 0);
 }
 
+// tier: long
 #[test]
 #[ignore = "needs a container engine"]
 fn engine_book_is_the_same_whichever_node_is_elected() {

@@ -3,6 +3,7 @@
 
 use super::support::Nodes;
 
+// tier: long
 #[test]
 #[ignore = "needs a container engine"]
 fn engine_converged_server_works_despite_its_past() {

@@ -38,7 +38,7 @@ pgrep sshd; curl -s 127.0.0.1:81; systemctl restart nginx";
 
 const DEPLOY: &str = "quorate deploy --steps 1,2,all /root/site";
 
-// tier: repeat with QUORATE_LONG=1
+// tier: long, repeat with QUORATE_LONG=1
 #[test]
 #[ignore = "needs a container engine"]
 fn engine_steps_lose_no_request_and_stop_at_a_failure() {

@@ -43,6 +43,7 @@ fn engine_program_of_another_linux_starts_in_all_nodes() {
     }
 }
 
+// tier: long
 #[test]
 #[ignore = "needs a container engine"]
 fn engine_machine_without_apt_gets_programs_from_a_registry() {

@@ -393,6 +393,7 @@ fn generated_output_is_recorded_and_shown() {
 }
 
 proptest! {
+    // tier: long
     #[test]
     #[ignore = "slow"]
     fn a_mutation_of_any_line_is_detected(

@@ -220,7 +220,7 @@ impl History {
     }
 }
 
-// tier: repeat with QUORATE_LONG=1
+// tier: long, repeat with QUORATE_LONG=1
 #[test]
 #[ignore = "needs a container engine"]
 fn engine_no_history_locks_out_or_loses_data() {

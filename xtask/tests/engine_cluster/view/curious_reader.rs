@@ -118,7 +118,7 @@ fn play(seed: u64) {
     wait_for("a healthy cluster", || reader.demo.run(&["status"]).status.success());
 }
 
-// tier: repeat with QUORATE_LONG=1
+// tier: long, repeat with QUORATE_LONG=1
 #[test]
 #[ignore = "needs a container engine"]
 fn engine_first_site_survives_a_curious_reader() {
